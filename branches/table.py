@@ -108,7 +108,16 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
         return _creation_row(branch, server, change.env.rows.catalog, parsed.password)
 
     per_member = PerMember(merge=_note_namesake, names_server=True, parent_key=_source_name)
-    return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True, per_member=per_member)
+    return SystemTable(
+        BRANCHES,
+        rows,
+        write=write,
+        key="name",
+        admin_only=True,
+        is_audited=True,
+        has_secrets=True,
+        per_member=per_member,
+    )
 
 
 def _note_namesake(shown: Row, hidden: Row) -> Row:

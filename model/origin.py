@@ -226,6 +226,7 @@ class ClientQuery(WritingQuery):
 
     connection: Connection = ("", 0)
     has_acted = False  # it has changed something that may not be in the log, such as a branch
+    has_secrets = False  # its result may show a password or a token
     tallies: dict[int, Any] | None = None  # by table ID, for `server/data/destructive_queries`
     on_last_write: Callable[[], None] | None = None  # for a stream, whose last write is known only afterwards
 

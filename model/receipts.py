@@ -15,7 +15,6 @@ from collections import Counter
 from enum import IntEnum
 from hashlib import sha256
 from typing import Final, NamedTuple
-from zlib import crc32
 
 import msgspec
 
@@ -54,6 +53,7 @@ class State(IntEnum):
     STARTED = 5
     TOO_LARGE = 6
     ERASED = 7
+    SECRET = 8
 
 
 class Receipt(msgspec.Struct, array_like=True, omit_defaults=True, frozen=True, gc=False):
@@ -89,8 +89,11 @@ def decode_receipt(record: bytes) -> Receipt:
 
 
 def query_digest(key: RequestKey, db_name: bytes) -> bytes:
-    """Identifies a query by its term and its default database. Other run options may differ in a repeat."""
-    return key.term_digest[: DIGEST_BYTES - 4] + crc32(db_name + key.term_digest).to_bytes(4)
+    """Identifies a query by its term and its default database. Other run options may differ in a repeat.
+
+    The key, which is not stored, serves as a salt, so that the log does not confirm a guess of a password in the term.
+    """
+    return sha256(b"%b%b\0%b" % (key.term_digest, db_name, key.text)).digest()[:DIGEST_BYTES]
 
 
 def receipt_id(catalog: Catalog, user: str, key: bytes) -> bytes:

@@ -167,6 +167,15 @@ def test_erasure_covers_results_and_keys(start, tmp_path):
     assert files_with(["Secret Lane", "anna@example.com"], tmp_path / "data", tmp_path / "vault") == []
 
 
+def test_token_of_an_invitation_is_not_stored(start, tmp_path):
+    conn = start("--cluster-port", "0").connect()
+    invite = SYSTEM.table("invitations").insert({}, return_changes=True)["changes"][0]["new_val"]["token"]
+    token = invite.run(conn, idempotency_key="k")
+    with pytest.raises(r.ReqlRuntimeError, match=r"was applied .* a password or a token"):
+        invite.run(conn, idempotency_key="k")
+    assert files_with([token], tmp_path / "data") == []
+
+
 def test_short_lived_key_is_deleted_and_its_late_attempt_refused(server, conn):
     open_account(conn)
     options = {"idempotency_key": "short", "idempotency_deadline": time.time() + 2}

@@ -59,6 +59,8 @@ def response_of_repeat(receipt: Receipt, digest: bytes, *, is_profiled: bool) ->
             raise _result_not_kept(f"it had several batches, or was larger than {MAX_RESULT_BYTES >> 10} KiB")
         case State.ERASED:
             raise _result_not_kept("rows of its tables were erased since")
+        case State.SECRET:
+            raise _result_not_kept("it may show a password or a token")
     profile = b"[]" if is_profiled else None  # drivers return the value in another form if there is a profile
     return Response(_KINDS[receipt.state], [receipt.body] if receipt.body else [], profile=profile)
 
@@ -115,6 +117,8 @@ def _receipt(env: Env, claim: Claim, state: State, items: list[bytes], *, knows_
     body, catalog = b",".join(items), env.world.data.catalog
     if state is not State.FAILED and _is_only_counters(body):
         return Receipt(claim.digest, state, body)
+    if env.query.has_secrets:
+        return Receipt(claim.digest, State.SECRET)
     table_ids = None
     if knows_tables and not env.query.has_acted:
         sources = (found.source for found in env.resolved.values() if isinstance(found, Table))

@@ -94,7 +94,7 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
         )
         return dict(row)
 
-    return SystemTable(INVITATIONS, rows, write=write, changes_catalog=True, admin_only=True)
+    return SystemTable(INVITATIONS, rows, write=write, changes_catalog=True, admin_only=True, has_secrets=True)
 
 
 def _invite(change: RowChange, new: Row) -> InvitationRow:

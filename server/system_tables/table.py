@@ -123,6 +123,7 @@ class SystemTable:
         is_append_only: Rows disappear only by expiring, which changefeeds do not report.
         is_audited: The log records who changes its rows, although they are not in the catalog.
         is_leader_only: Only the leader knows its rows, so its feeds end when their member stops leading.
+        has_secrets: The result of a write may show a password or a token, which the log must not have.
         per_member: Set if `rows`, `row` and `write` concern only this member's rows.
     """
 
@@ -138,6 +139,7 @@ class SystemTable:
     is_append_only: bool = False
     is_audited: bool = False
     is_leader_only: bool = False
+    has_secrets: bool = False
     per_member: PerMember | None = None
 
     @property

@@ -68,7 +68,7 @@ def users_table(make: MakeCredential, guarded_address: Callable[[], str] = str) 
             )
         return written
 
-    return SystemTable("users", rows, row, write, is_listed=True, changes_catalog=True)
+    return SystemTable("users", rows, row, write, is_listed=True, changes_catalog=True, has_secrets=True)
 
 
 def user_row(name: str, user: User) -> Row:

@@ -100,6 +100,7 @@ class SystemTableWriter:
         stats.counts[outcome] += 1
         if outcome in _CHANGES:
             self._env.query.has_acted = True
+            self._env.query.has_secrets |= self._source.definition.has_secrets
         if self._source.definition.is_audited and outcome in _CHANGES:
             self._source.audit(self._env, (_CHANGES[outcome], self._source.name, str(key_from_bytes(key))))
         if stats.return_changes == ALWAYS_CHANGES or (stats.return_changes and not order.equal(old, new)):
