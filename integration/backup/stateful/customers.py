@@ -18,7 +18,7 @@ from integration.kit.cli import run_cli
 from integration.kit.vaults import SYSTEM, done, ended, job, moment, shipped
 from integration.kit.waiting import wait_until
 
-TABLES, KEYS, MISTYPED_KEY = ("a", "b"), range(9), 99
+TABLES, KEYS = ("a", "b"), range(9)
 BUSY = "busy"  # the tenant, and the key in each table, of the concurrent writer
 REPAIRS = 4  # per history
 KILLED_SHARE = 0.35  # of the jobs
@@ -316,11 +316,12 @@ class History:
     def erase_keys(self, target, tenant):
         """A mistyped key makes it incomplete, and does not spare the others."""
         if places := [place for place in self.select(-1, tenant)[0] if place[0] == "b"]:
-            keys = [MISTYPED_KEY, *(key for _, key in places)]
+            mistyped = 1000 + len(self.targets)  # a new one, since a key that was erased before is known
+            keys = [mistyped, *(key for _, key in places)]
             self.rng.shuffle(keys)
             server = f"127.0.0.1:{self.cluster.any().driver_port}"
             report = run_cli("erase", f"{self.name}.b", *map(str, keys), "-c", server, expect=1)
-            require(f"Key {MISTYPED_KEY}: no versions" in report.stdout, "erase", report.stdout)
+            require(f"Key {mistyped}: no versions" in report.stdout, "erase", report.stdout)
             self.forget(places)
 
     def forget(self, places):
