@@ -12,10 +12,8 @@ def modules_with(pattern):
     return {name for name, path in SOURCES.items() if re.search(pattern, path.read_text(encoding="utf-8"))}
 
 
-def test_only_actions_previews_and_probes_run_unchecked_queries():
-    assert modules_with(r"\brunQuery\b[^;]*from '[\w./]*session'") == {
-        f"state/{name}.ts" for name in ("actions", "jobs", "permissions")
-    }
+def test_only_actions_and_previews_run_unchecked_queries():
+    assert modules_with(r"\brunQuery\b[^;]*from '[\w./]*session'") == {"state/actions.ts", "state/jobs.ts"}
 
 
 def test_only_streams_and_the_users_own_scripts_use_a_connection():

@@ -22,6 +22,7 @@ from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection, TableName
+from rewinddb.server.system_tables import SystemTable
 from tests.backup.service.fake_server import FakeServer
 from tests.backup.vault_kit import OfflineVault
 from tests.migration.fake_remote_server import FakeRemoteServer
@@ -210,6 +211,7 @@ THEN = [{"key": at, "n": at} for at in range(12)]
 def then():
     """The server at the recovery target: `test.t` with the rows THEN, an index and a hook."""
     peer = FakeRemoteServer()
+    peer.system.add(SystemTable("replica_states", lambda *_: [], lambda env, key, _: {"id": key, "tables": []}))
     peer.make_table("t", THEN, primary_key="key")
     peer.run(T.index_create("n"))
     peer.run(T.set_write_hook(hook))

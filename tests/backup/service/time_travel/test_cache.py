@@ -57,7 +57,7 @@ class Query:
 
     def __init__(self, user):
         self.user = user
-        self.data = self
+        self.freshness = self
         self.prepared = []
         self.resources = []
         self.own = self.resources.append
