@@ -470,7 +470,7 @@ class Shop:
     def traffic(self):
         """An ORM saves optional fields, and a small table of sessions fills and empties."""
         ask, rng = self.site.ask, self.rng
-        for key in range(0, 12, 4):
+        for key in range(0, 8, 4):  # a fifth of the users; a quarter of them, each saved once, would be a loop
             saved = {name: rng.choice((None, self.day)) for name in self.OPTIONAL if rng.random() < 0.5}
             ask(r.table("users").between(key, key + 4).update(saved | {f"u{rng.randrange(99)}": self.day}))
             ask(r.table("users").between(key, key + 4).update({"seen": self.day}))
