@@ -18,7 +18,7 @@ ARGS ?=
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
-FOLDERS := app backup branches cli conf consensus dump migration model operating_system proxy reql server storage wal src/rewinddb
+FOLDERS := app backup branches cli conf consensus dump history migration model operating_system proxy reql server storage wal src/rewinddb
 
 .PHONY: install demo serve cluster lint test check test-all explore format constraints dist bench console pictures docs site clean
 # Most targets use all cores, and two installations at once would damage the environment.

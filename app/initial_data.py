@@ -11,10 +11,10 @@ from uuid import uuid4
 
 from rewinddb.conf.settings import Admin, Listener, Settings
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.text_files import read_text
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateDatabase
+from rewinddb.model.text.text_files import read_text
 from rewinddb.model.users import USERS, with_credential
 from rewinddb.operating_system.paths import exists
 from rewinddb.proxy.auth import make_credential, passwordless_admin

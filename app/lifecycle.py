@@ -18,8 +18,8 @@ from rewinddb.app.assembly import Assembly
 from rewinddb.app.new_cluster.separation import recovery_effects, separation_effects
 from rewinddb.branches.accounts import ServerAccounts, account_effects
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
+from rewinddb.model.log.effect import Effect
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.context.responses import Evaluator, QueryContext

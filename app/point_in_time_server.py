@@ -18,12 +18,12 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
 from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
-from rewinddb.backup.service.table_successors import access_catalog
 from rewinddb.branches.accounts import Inheritance, ServerAccounts, account_effects
 from rewinddb.conf.settings import load
+from rewinddb.history.table_successors import access_catalog
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.formatting import format_time
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.text.formatting import format_time
 from rewinddb.model.users import USERS
 from rewinddb.server.cluster.new_log import copy_effects
 

@@ -36,8 +36,8 @@ from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 from rewinddb.consensus.messages import decode_conf_state
 from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, StorageDamaged, ToolFailed
-from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, MISCOUNTED, UNREADABLE, Finding
+from rewinddb.model.text.formatting import format_size
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.operating_system.os_calls import monotonic_seconds, sync_path
 from rewinddb.operating_system.paths import entries, exists

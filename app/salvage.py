@@ -18,8 +18,8 @@ from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.backup.recovery.restore.rebuild import FULL_SETTINGS, LogReplay, RebuildResult
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect_types import DropTable
 from rewinddb.model.errors import Corrupt, StorageDamaged
+from rewinddb.model.log.effect_types import DropTable
 from rewinddb.model.table_definition import paused_notices
 from rewinddb.operating_system.publishing import publish_directory
 from rewinddb.reql.context.historical_permissions import with_permission_effects

@@ -1,1 +1,1 @@
-"""Backup and recovery: base backups, log archiving, point-in-time recovery and undo."""
+"""Backup and recovery: base backups, log archiving and point-in-time recovery."""

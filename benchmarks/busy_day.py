@@ -25,8 +25,6 @@ from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import MB, cpu_seconds, run_timed
 from integration.kit.vaults import SYSTEM
 from rewinddb.app.server_process import COMMAND, ServerProcess
-from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
-from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading.checkpoints import (
     CHECKPOINTS_DIR,
     RETAINED_LOG_DIR,
@@ -34,7 +32,9 @@ from rewinddb.backup.recovery.reading.checkpoints import (
 )
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.vaults.format.access import VaultRef, access_for_url
-from rewinddb.model.formatting import format_time
+from rewinddb.history.queries.activity import FindActivity, find_activity
+from rewinddb.history.queries.write_search import FindWrites, WritesFilter, find_writes
+from rewinddb.model.text.formatting import format_time
 from rewinddb.server.jobs.pipe import NullPipe
 
 POLL_INTERVAL_S: Final = 0.02

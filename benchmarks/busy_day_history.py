@@ -25,10 +25,10 @@ from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, e
 from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import Entry, EntryKind
-from rewinddb.model.effect import PUT_ROW, Effect, encode
-from rewinddb.model.effect_types import DeleteRow, DropTable
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
+from rewinddb.model.log.effect import PUT_ROW, Effect, encode
+from rewinddb.model.log.effect_types import DeleteRow, DropTable
+from rewinddb.model.log.origin import OriginMarks, WritingQuery, catalog_mark
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

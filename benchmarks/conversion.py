@@ -25,7 +25,7 @@ from benchmarks.timing import MB, Timing, cpu_seconds
 from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.dump.driver_client import run_with_rows
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 
 ROW_BYTES: Final = 1000
 BATCH_ROWS: Final = 1000

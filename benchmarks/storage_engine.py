@@ -13,7 +13,7 @@ from random import Random
 
 import click
 
-from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.log.effect import Effect, Kind, encode
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import Engine, WriteSet

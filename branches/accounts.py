@@ -13,7 +13,7 @@ import msgspec
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect, decode
+from rewinddb.model.log.effect import Effect, decode
 from rewinddb.model.users import HISTORY, USERS, StoredCredential, User, UserGrants, with_credential
 from rewinddb.proxy.auth import make_credential
 from rewinddb.reql.context.historical_permissions import (

@@ -11,13 +11,13 @@ from twisted.internet.defer import Deferred, TimeoutError, ensureDeferred
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.history_reader import HistoryReader
-from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.branches.accounts import Inheritance, ServerAccounts
 from rewinddb.branches.initialization import initialize_branch
 from rewinddb.branches.prepare.statements import PrepareBranch, StatementReport
 from rewinddb.branches.provenance import Provenance, create_first_checkpoint, new_provenance, write_provenance
 from rewinddb.branches.record import DATA_DIR, BranchRequest
 from rewinddb.consensus.node import Node
+from rewinddb.history.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerLauncher

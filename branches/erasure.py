@@ -1,4 +1,4 @@
-"""Passes a server's erasures and purges on to its branches (`backup.service.erasure.member.Branches`).
+"""Passes a server's erasures and purges on to its branches (`history.erasure.member.Branches`).
 
 A sleeping branch is not woken for an erasure: every branch gets the list when it starts, and applies it before it
 serves anything.

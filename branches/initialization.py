@@ -8,8 +8,8 @@ from pathlib import Path
 
 from rewinddb.branches.accounts import Inheritance, ServerAccounts, account_effects, with_branch_password
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import SystemEffect
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import SystemEffect
 from rewinddb.model.users import USERS
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory

@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rewinddb.backup.service.restore.request import target_text
 from rewinddb.backup.vaults.format.access import NAME
 from rewinddb.branches.accounts import PASSWORD_BYTES
 from rewinddb.branches.prepare.statements import read_statements
 from rewinddb.branches.record import BranchRequest
 from rewinddb.branches.settings import OPTIONAL_FEATURES
-from rewinddb.model import datum as d
-from rewinddb.model.datum_types import TIME
+from rewinddb.history.restore.request import target_text
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.datum_types import TIME
 from rewinddb.proxy.auth import make_credential
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 

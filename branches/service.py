@@ -26,7 +26,6 @@ from twisted.python.failure import Failure
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.history_reader import HistoryReader
-from rewinddb.backup.service.table_successors import access_catalog
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch
@@ -47,13 +46,14 @@ from rewinddb.branches.record import (
 )
 from rewinddb.branches.settings import branch_settings
 from rewinddb.conf.settings import Settings
+from rewinddb.history.table_successors import access_catalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
-from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.formatting import format_size
+from rewinddb.model.text.suggestions import did_you_mean
 from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree, sync_path
 from rewinddb.operating_system.paths import exists, is_dir

@@ -31,7 +31,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.documents import Row as Row  # a request, or a row that has no type in `rows`
 from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.job_outcomes import is_incomplete
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.suggestions import did_you_mean
 
 POLL_INTERVAL_S: Final = 0.05
 SEARCH_POLL_S: Final = 0.5

@@ -14,7 +14,7 @@ from rewinddb.cli.output import EXIT_CODES
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.cli.system_tables import MEMBERS, SystemTable
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.text_files import read_text
 from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.alerts.messages import KINDS
 

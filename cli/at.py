@@ -25,7 +25,7 @@ from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, connection_options
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
 from rewinddb.cli.vault_arguments import VaultArguments, image_option, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_time, parse_duration_ms, plural
+from rewinddb.model.text.formatting import format_time, parse_duration_ms, plural
 
 if TYPE_CHECKING:
     from rewinddb.backup.recovery.reading.restore_plan import RestorePlan

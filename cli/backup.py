@@ -45,10 +45,10 @@ from rewinddb.cli.vault_arguments import (
     vault_options,
 )
 from rewinddb.cli.vault_listing import format_kind, format_vault, summarize_unreachable_vault, summarize_vault
-from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.selection import parse_name
+from rewinddb.model.text.digits import parse_digits
+from rewinddb.model.text.formatting import format_size, plural
 from rewinddb.server.jobs.pipe import ReportingPipe
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Ou
 from rewinddb.cli.system_tables import BRANCHES
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import format_duration, format_size, parse_duration_ms
+from rewinddb.model.text.formatting import format_duration, format_size, parse_duration_ms
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import BranchRow

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.version_listing import MAX_ROW_CHARACTERS, format_change, format_changed_fields, format_field_path
-from rewinddb.model.formatting import plural
-from rewinddb.model.shortening import truncate
+from rewinddb.model.text.formatting import plural
+from rewinddb.model.text.shortening import truncate
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import BranchDiff, HookChange, IndexChange, KeyChange, Renaming, TableChanges

@@ -23,7 +23,7 @@ from rewinddb.cli.output import Output
 from rewinddb.cli.system_tables import BRANCHES
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import format_duration
+from rewinddb.model.text.formatting import format_duration
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import BranchDiff, BranchRow

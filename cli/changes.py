@@ -10,7 +10,7 @@ from rewinddb.cli.options import connection_options, file_option, pop_connection
 from rewinddb.cli.output import EXIT_CODES, print_message
 from rewinddb.dump.change_files import is_piped, open_writer
 from rewinddb.dump.change_stream import copy_changes
-from rewinddb.model.escaping import escape_indented
+from rewinddb.model.text.escaping import escape_indented
 
 
 @click.command("changes", cls=SectionedCommand, epilog=EXIT_CODES)

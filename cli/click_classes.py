@@ -13,7 +13,7 @@ import click
 
 from rewinddb.cli.usage_hints import command_hint, option_hint, usage_examples
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.user_paths import expand_home
 
 OWN_OPTIONS: Final = "Options"
 VAULT: Final = "Vault"

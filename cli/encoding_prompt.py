@@ -6,7 +6,7 @@ import click
 
 from rewinddb.cli.output import print_message
 from rewinddb.dump.formats.text_encodings import Reading
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.text.escaping import escape_line
 
 
 def ask_for_reading(name: str, readings: Sequence[Reading]) -> Reading | None:

@@ -13,8 +13,8 @@ from rewinddb.cli.output import EXIT_CODES, format_left_rows, format_table, prin
 from rewinddb.cli.system_tables import ERASURES
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.repair_selection import RepairSelection
+from rewinddb.model.text.formatting import plural
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import ErasureJob, Remainder

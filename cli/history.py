@@ -29,10 +29,10 @@ from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, pa
 from rewinddb.cli.version_listing import RESTRICTED, format_history
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import plural
 from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.row_conditions import describe_uncovered
 from rewinddb.model.selection import parse_name
+from rewinddb.model.text.formatting import plural
 from rewinddb.server.jobs.pipe import ReportingPipe, SimplePipe
 
 if TYPE_CHECKING:
@@ -89,9 +89,9 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
 def _read_history_locally(
     opened: OpenedVault | None, data_dir: Path | None, table: str, key: Any, limit: int | None, pipe: SimplePipe
 ) -> DocumentHistory:
-    from rewinddb.backup.recovery.queries.restore_jobs import FindVersions, find_versions
     from rewinddb.backup.recovery.reading.history_source import HistorySource
     from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+    from rewinddb.history.queries.restore_jobs import FindVersions, find_versions
 
     vault = None if opened is None else opened.ref
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
@@ -130,9 +130,9 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]
         else:
-            from rewinddb.backup.recovery.queries.diff import DiffPage
-            from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, diff_targets
             from rewinddb.backup.recovery.reading.history_source import HistorySource
+            from rewinddb.history.queries.diff import DiffPage
+            from rewinddb.history.queries.restore_jobs import DiffTargets, diff_targets
 
             start, end = (parse_target_in_vault(opened.vault, text).absolute_text for text in (start, end))
             source = HistorySource(vault=opened.ref, now_ms=now_ms())

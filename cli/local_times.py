@@ -14,7 +14,7 @@ import click
 from rewinddb.cli.output import Output
 from rewinddb.cli.time_text import format_local_time
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import parse_duration_ms
+from rewinddb.model.text.formatting import parse_duration_ms
 
 MAX_AHEAD: Final = timedelta(hours=12)  # at 00:10, 23:50 is yesterday's; at 15:40, 15:41 is not
 _AMOUNT: Final = r"(\d{1,20}|an?\b) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?)"

@@ -22,8 +22,8 @@ from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.system_tables import MEMBERS
 from rewinddb.cli.wrapping import wrap_prose
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import format_size, format_time
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.formatting import format_size, format_time
+from rewinddb.model.text.suggestions import did_you_mean
 from rewinddb.server.cluster.health_labels import DAMAGED, PROBLEMS
 
 if TYPE_CHECKING:

@@ -14,11 +14,11 @@ from click.core import ParameterSource
 
 from rewinddb.cli.certificate_scope import TLS_CERT_VARIABLE, certificate_for
 from rewinddb.cli.click_classes import ANY_TABLE, GENERAL, SERVER, PathArgument, SectionOption, TableAlias, TableType
-from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.model.text_files import read_text
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.digits import parse_port
+from rewinddb.model.text.text_files import read_text
+from rewinddb.model.text.user_paths import expand_home
 from rewinddb.operating_system.control_groups import core_count
 from rewinddb.operating_system.paths import is_dir
 

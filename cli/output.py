@@ -20,9 +20,9 @@ from rewinddb.cli.suggested_commands import complete_commands, login_hint
 from rewinddb.cli.time_text import localize_times
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.escaping import escape_indented, escape_line
-from rewinddb.model.formatting import format_size
 from rewinddb.model.row_conditions import SimilarValue, describe_similar, parse_conditions
+from rewinddb.model.text.escaping import escape_indented, escape_line
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.paths import naming_inaccessible_files
 
 EXIT_OK: Final = 0

@@ -23,7 +23,7 @@ from rethinkdb.ast import ReQLEncoder, RqlQuery
 from rethinkdb.net import Connection
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.text_files import read_text
 from rewinddb.reql.syntax.traits import ADMINISTERS, WRITES_ROWS
 from rewinddb.reql.terms import has_trait
 

@@ -11,7 +11,7 @@ from rewinddb.cli.options import client_options
 from rewinddb.cli.output import EXIT_CODES, format_table, terminal_width
 from rewinddb.cli.system_tables import QUERY_STATS
 from rewinddb.cli.wrapping import fits_width, wrap_hanging, wrap_indented
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import QueryStatsRow

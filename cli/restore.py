@@ -58,11 +58,11 @@ from rewinddb.cli.vault_arguments import (
 from rewinddb.cli.writes import list_drops
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_size, format_time, plural
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.selection import Renames, Selection, parse_name
 from rewinddb.model.table_definition import paused_notices
+from rewinddb.model.text.formatting import format_size, format_time, plural
+from rewinddb.model.values.keys import primary_key_bytes
 
 if TYPE_CHECKING:
     from rewinddb.backup.recovery.reading.restore_plan import RestorePlan

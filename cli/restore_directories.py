@@ -15,7 +15,7 @@ from rewinddb.dump.restore_archive import RestoreOptions
 from rewinddb.migration.directories.findings import summarize
 from rewinddb.migration.directories.restore import Inspection, inspect_directories, restore_directories
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 from rewinddb.operating_system.paths import is_dir, is_file
 from rewinddb.server.host.rethinkdb_files import is_rethinkdb_directory, rethinkdb_files
 

@@ -13,7 +13,6 @@ from functools import partial
 from typing import Any, Final, NoReturn
 
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
-from rewinddb.backup.service.restore.request import Affixes, describe_missing_keys, rename_tables
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
@@ -22,6 +21,7 @@ from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys,
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
+from rewinddb.history.restore.request import Affixes, describe_missing_keys, rename_tables
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.migration.restore_into.changed_keys import (
     ChangedKeys,
@@ -35,13 +35,13 @@ from rewinddb.migration.restore_into.rescue import Rescue, TableRescue, read_era
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.target_tables import TableAtTarget, replica_states, tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
-from rewinddb.model.datum import json_text
 from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import format_time, plural
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.selection import Selection
+from rewinddb.model.text.formatting import format_time, plural
+from rewinddb.model.values.datum import json_text
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from rewinddb.reql.context.permissions import ADMIN
 
 MAX_LISTED_CONFLICTS: Final = 20

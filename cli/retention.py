@@ -7,7 +7,7 @@ import click
 
 from rewinddb.cli.click_classes import FiniteFloat
 from rewinddb.cli.options import Decorator, combine
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 NO_RULE: Final = "none"
 _COUNT: Final = click.IntRange(1)

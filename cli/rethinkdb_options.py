@@ -18,11 +18,11 @@ import click
 from rewinddb.cli.bind_options import bound_addresses
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.conf.settings import RETHINKDB_DIRECTORY, REWINDDB_DIRECTORY, check_data_dir_name, is_data_dir, load
-from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.listen_address import ListenAddress
-from rewinddb.model.suggestions import did_you_mean
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.digits import parse_digits
+from rewinddb.model.text.suggestions import did_you_mean
+from rewinddb.model.text.text_files import read_text
 from rewinddb.model.tls_signs import TLS_CIPHERS
 
 DEFAULT_PORTS: Final = {"driver": 28015, "cluster": 29015, "http": 8080}

@@ -27,7 +27,7 @@ from rewinddb.cli.rethinkdb_options import (
 )
 from rewinddb.conf.settings import data_dir_in, load
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import parse_duration_ms
+from rewinddb.model.text.formatting import parse_duration_ms
 from rewinddb.operating_system.fast_imports import gc_paused_for_imports
 
 PASSWORD_VARIABLE = "REWINDDB_PASSWORD"

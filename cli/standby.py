@@ -14,7 +14,7 @@ from rewinddb.cli.local_times import (
 )
 from rewinddb.cli.options import output_options
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output
-from rewinddb.model.formatting import format_duration, format_time
+from rewinddb.model.text.formatting import format_duration, format_time
 from rewinddb.operating_system.os_calls import wall_seconds
 
 data_dir_option = click.option(

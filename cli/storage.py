@@ -12,7 +12,7 @@ from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
 from rewinddb.cli.system_tables import MEMBERS
 from rewinddb.cli.vault_arguments import VaultArguments, vault_options
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.text.formatting import format_size, plural
 
 
 @click.command(cls=SectionedCommand, epilog=EXIT_CODES)

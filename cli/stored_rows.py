@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from rewinddb.model.formatting import format_size, format_time
+from rewinddb.model.text.formatting import format_size, format_time
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import MemberRow

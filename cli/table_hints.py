@@ -12,8 +12,8 @@ import click
 from rethinkdb import r
 
 from rewinddb.cli.click_classes import TableType
-from rewinddb.model.catalog_changes import DATABASE, TABLE
 from rewinddb.model.errors import BadSetting, RewindError, ToolFailed
+from rewinddb.model.log.catalog_changes import DATABASE, TABLE
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 
 MAX_SUGGESTED: Final = 3

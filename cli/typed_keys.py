@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.output import omissions_of, parse_key
 from rewinddb.model.errors import ReqlError, ToolFailed
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
+from rewinddb.model.values.keys import primary_key_bytes
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import ErasureJob, RestoreJob, UndoJob

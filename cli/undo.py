@@ -22,8 +22,8 @@ from rewinddb.cli.system_tables import UNDOS
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.repair_selection import SELECTORS, RepairSelection
+from rewinddb.model.text.formatting import plural
 from rewinddb.operating_system.publishing import publish_file
 
 if TYPE_CHECKING:

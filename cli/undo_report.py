@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import format_disk_estimate, format_left_rows, format_table
 from rewinddb.cli.wrapping import wrap_hanging, wrap_indented, wrap_prose
-from rewinddb.model.formatting import plural
-from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
+from rewinddb.model.text.formatting import plural
+from rewinddb.model.text.shortening import is_shortened_sample, shorten_compared, truncate
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import EquivalentRestore, FieldSample, UndoJob, UndoneQuery

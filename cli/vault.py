@@ -34,7 +34,7 @@ from rewinddb.cli.vault_arguments import VaultArguments, split_names, vault_opti
 from rewinddb.cli.vault_listing import format_state, format_status
 from rewinddb.dump.driver_client import PermissionDenied, r
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.text.formatting import format_size, plural
 from rewinddb.operating_system.os_calls import sync_file
 from rewinddb.operating_system.ownership import secret_mode
 from rewinddb.operating_system.paths import exists

@@ -25,8 +25,8 @@ from rewinddb.cli.system_tables import VAULTS
 from rewinddb.cli.vault_listing import format_state
 from rewinddb.dump.driver_client import ConnectionParams, PermissionDenied
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
-from rewinddb.model.escaping import escape_line
 from rewinddb.model.selection import parse_name
+from rewinddb.model.text.escaping import escape_line
 
 if TYPE_CHECKING:
     from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef

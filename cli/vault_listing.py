@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from rewinddb.cli.admin_client import Row
 from rewinddb.cli.retention import format_retention
-from rewinddb.model.formatting import format_size, format_time, plural
+from rewinddb.model.text.formatting import format_size, format_time, plural
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import LastCheck, StoredImage, VaultRow

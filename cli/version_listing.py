@@ -9,10 +9,10 @@ from rewinddb.cli.admin_client import Row, times_to_iso
 from rewinddb.cli.output import format_table
 from rewinddb.cli.time_text import localize_times
 from rewinddb.cli.wrapping import INDENT, fill, wrap
-from rewinddb.model.escaping import escape_line
-from rewinddb.model.formatting import plural
-from rewinddb.model.shortening import shorten_compared, truncate
 from rewinddb.model.tags import format_tags, label_of
+from rewinddb.model.text.escaping import escape_line
+from rewinddb.model.text.formatting import plural
+from rewinddb.model.text.shortening import shorten_compared, truncate
 
 if TYPE_CHECKING:
     from rewinddb.cli.rows import DocumentHistory, VersionRow
@@ -116,7 +116,7 @@ def format_change(old: str, new: str) -> str:
 
 def format_changed_fields(old: Row, new: Row) -> list[str]:
     """Describes each field that differs. A time is one value, and is unquoted, unlike a string that spells it."""
-    from rewinddb.backup.recovery.queries.diff import changed_fields
+    from rewinddb.history.queries.diff import changed_fields
 
     def values(path: tuple[str, ...]) -> list[Any]:
         sides: list[Any] = [old, new]

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from rewinddb.cli.time_text import localize_times
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.text.escaping import escape_line
 
 INDENT: Final = " " * 4
 

@@ -13,7 +13,7 @@ from types import UnionType
 from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.user_paths import VARIABLE, expand_home, has_variable
+from rewinddb.model.text.user_paths import VARIABLE, expand_home, has_variable
 from rewinddb.operating_system.paths import exists
 
 MAX_ROW_DEPTH = 8

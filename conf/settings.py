@@ -13,7 +13,7 @@ from typing import Any, Literal
 from rewinddb.conf.loader import build, override
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.listen_address import ListenAddress
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.user_paths import expand_home
 from rewinddb.operating_system.paths import exists, is_file
 
 _IDENTITY = "identity.json"  # each data directory has one

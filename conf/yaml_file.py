@@ -8,7 +8,7 @@ import yaml
 
 from rewinddb.conf.loader import describe_value
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.text_files import read_text
 
 MAX_NUMBER_CHARACTERS = 100
 MAX_BRACKET_DEPTH = 50

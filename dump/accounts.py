@@ -13,8 +13,8 @@ from typing import Any
 from rewinddb.dump.driver_client import DriverSession, r, table_configs
 from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Renames, TableName
+from rewinddb.model.text.formatting import plural
 
 _ADMIN = "admin"
 

@@ -36,8 +36,8 @@ from rewinddb.dump.source import (
     read_accounts,
 )
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Selection
+from rewinddb.model.text.formatting import plural
 from rewinddb.operating_system.publishing import publish_file
 
 

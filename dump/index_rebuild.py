@@ -13,8 +13,8 @@ from typing import Any
 
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
+from rewinddb.model.text.formatting import plural
 
 TEMPORARY_PREFIX = "$reql_temp_index$_"
 _POLL_INTERVAL_S = 0.1

@@ -12,9 +12,9 @@ from contextlib import ExitStack, contextmanager
 from typing import IO, Final
 
 from rewinddb.dump.projection import decode_row
-from rewinddb.model.datum import canonical
 from rewinddb.model.errors import ReqlError, ToolFailed, UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.datum import canonical
+from rewinddb.model.values.keys import primary_key_bytes
 
 KEY_HINT: Final = "Correct that row, or load the rows into a new table that has another primary key (--pkey FIELD)."
 _COPY_BYTES: Final = 1 << 20

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.text.escaping import escape_line
 
 if TYPE_CHECKING:
     from rich.progress import Progress, TaskID

@@ -61,9 +61,9 @@ from rewinddb.dump.schema import (
 )
 from rewinddb.dump.server_versions import ServerVersion
 from rewinddb.model.errors import ToolFailed, UnfitArchive
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Renames, TableName
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.formatting import plural
+from rewinddb.model.text.suggestions import did_you_mean
 
 SPOOL_BYTES = 64 << 20
 _READ_BYTES = 1 << 20

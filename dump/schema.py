@@ -19,7 +19,6 @@ from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import (
     DEFAULT_SETTINGS,
@@ -31,6 +30,7 @@ from rewinddb.model.table_definition import (
     paused_notice,
     valid_settings,
 )
+from rewinddb.model.text.formatting import plural
 
 _MIN_POLL_S, _MAX_POLL_S = 0.01, 0.5
 _READY_TIMEOUT_S = 60

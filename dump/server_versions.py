@@ -9,8 +9,8 @@ from typing import Any, Final
 import orjson
 
 from rewinddb.dump.driver_client import PLACEHOLDER, DriverSession, r, substitute_placeholder
-from rewinddb.model.pseudo_binary import binary_bytes
 from rewinddb.model.rethinkdb.function_blob import decode_index_function
+from rewinddb.model.values.pseudo_binary import binary_bytes
 
 _RETHINKDB_2_4: Final = (2, 4)
 

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.pseudo_binary import binary_bytes
 from rewinddb.model.rethinkdb.function_blob import (
     FunctionBlob,
     decode_index_function,
@@ -14,6 +13,7 @@ from rewinddb.model.rethinkdb.function_blob import (
     encode_write_hook,
     from_func_term,
 )
+from rewinddb.model.values.pseudo_binary import binary_bytes
 
 
 def binary_datum(data: str) -> dict[str, str]:

@@ -13,15 +13,15 @@ from typing import Any, Final
 from rethinkdb.errors import ReqlError, ReqlResourceLimitError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r, run_with_rows
-from rewinddb.model import datum as d
 from rewinddb.model import errors
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.index_function import IndexFunction
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
-from rewinddb.model.pseudo_binary import binary_bytes
 from rewinddb.model.rethinkdb.function_blob import decode_index_function
 from rewinddb.model.selection import TableName
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.values.pseudo_binary import binary_bytes
 
 LOOKUP_KEYS: Final = 500  # in one query
 MAX_ATOMIC_BYTES: Final = 16 << 20  # the default of `limits.atomic_bytes`

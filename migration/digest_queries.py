@@ -1,10 +1,10 @@
-"""Builds the ReQL queries that select rows by their stored keys and fetch their digests (see `model.row_digests`)."""
+"""Builds the ReQL queries that select rows by their stored keys and fetch their digests (see `row_digests`)."""
 
 from collections.abc import Iterable
 from typing import Any
 
 from rewinddb.dump.driver_client import r
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.values.keys import key_from_bytes
 
 
 def digest_query(rows: Any, primary_key: str) -> Any:

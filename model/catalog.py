@@ -10,8 +10,8 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.effect_types import KeepTable, named
+from rewinddb.model.log.effect import Effect, Kind
+from rewinddb.model.log.effect_types import KeepTable, named
 
 DEFAULT_DB: Final = "test"  # of a query without the run option `db`
 MAX_REPLAYED_EFFECTS: Final = 512  # after more changes, the next snapshot copies all tables

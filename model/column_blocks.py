@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from msgspec.msgpack import decode, encode
 
 from rewinddb.model.index_function import Decode, Fields
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 
 MAX_VALUE_BYTES: Final = 256  # on average; larger values are hardly faster to decode from a column than from their rows
 MIN_COLUMN_BYTES: Final = 16 << 10  # a column may take this much, however few its rows are

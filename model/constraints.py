@@ -11,8 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import AlterTable, DropIndex
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import AlterTable, DropIndex
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise

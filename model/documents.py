@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import DeleteSystem, PutSystem
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import DeleteSystem, PutSystem
 
 if TYPE_CHECKING:  # type checkers validate the keyword arguments only of this one
     from dataclasses import replace as replace

@@ -12,7 +12,7 @@ from typing import Final
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, all_constraints, constrained_tables, schema_of
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.table_definition import TableDefinition, constraint_names
 

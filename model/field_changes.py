@@ -11,7 +11,7 @@ from enum import IntEnum
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 
 Item = dict[str, Any]
 Path = tuple[str, ...]

@@ -8,8 +8,8 @@ import re
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.field_changes import MISSING, Path, have_same_positions, is_plain_object, is_same, value_at
+from rewinddb.model.values import datum as d
 
 MISSING_TEXT: Final = "missing"  # in place of the JSON of a field that a write removed
 

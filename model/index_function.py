@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model.keys import key_end
+from rewinddb.model.values.keys import key_end
 
 Fields = frozenset[str]
 """A subset of a row's field names."""

@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import Any
 
 from rewinddb.model.catalog import Catalog, KeptTable, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateDatabase, DropDatabase, ReleaseTable, ReviveTable
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateDatabase, DropDatabase, ReleaseTable, ReviveTable
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 
 

@@ -13,8 +13,9 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import (
+from rewinddb.model.erasure import KeyDigests
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import (
     AlterTable,
     CreateDatabase,
     CreateTable,
@@ -23,7 +24,6 @@ from rewinddb.model.effect_types import (
     RenameDatabase,
     named,
 )
-from rewinddb.model.erasure import KeyDigests
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 

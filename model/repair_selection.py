@@ -12,11 +12,11 @@ from typing import Any, Final
 
 from rewinddb.model.documents import Document, replace
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import QueryId
+from rewinddb.model.log.origin import QueryId
 from rewinddb.model.row_conditions import Condition, RowMatcher, SimilarValue, parse_conditions
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.tags import Tags, checked_tags
+from rewinddb.model.values.keys import primary_key_bytes
 
 MAX_QUERIES: Final = 1000
 LISTS: Final = {"databases": "database", "tables": "table", "keys": "key", "queries": "query"}

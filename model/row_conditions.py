@@ -15,13 +15,13 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import BadSetting, ReqlError
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.field_selection import named_value
-from rewinddb.model.formatting import format_positions, plural
 from rewinddb.model.selection import NAME
+from rewinddb.model.text.formatting import format_positions, plural
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 
 MAX_CONDITIONS: Final = 100
 MAX_CHARACTERS: Final = 1000  # of one condition

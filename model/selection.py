@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.suggestions import did_you_mean
 
 NAME = re.compile(r"[A-Za-z0-9_-]+")
 DELETED_DATABASE = "__deleted_database__"  # where RethinkDB lists the tables that outlived their database

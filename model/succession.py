@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 
 KEY: Final = "cluster"
 SETTLED_AFTER_S: Final = 7 * 86_400  # a promoted cluster that has run for this long is no rehearsal

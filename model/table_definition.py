@@ -17,9 +17,9 @@ from rewinddb.model.constraints import EXPIRY as EXPIRY
 from rewinddb.model.constraints import SCHEMA as SCHEMA
 from rewinddb.model.constraints import UNIQUE as UNIQUE
 from rewinddb.model.constraints import Constraints, Expiry, Unique, constraints_of, schema_effects, schema_of
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import AlterTable, CreateIndex, CreateTable, SetWriteHook
 from rewinddb.model.features import ROW_EXPIRY, SCHEMAS, UNIQUE_INDEXES
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import AlterTable, CreateIndex, CreateTable, SetWriteHook
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, from_func_term, normalized
 
 MAX_SHARDS: Final = 64

@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import ReqlResourceLimitError
-from rewinddb.model.formatting import format_size
 from rewinddb.model.pacing import MaybeYield
+from rewinddb.model.text.formatting import format_size
 from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, IdleCursor, Pause
 from rewinddb.reql.context.responses import ClientQueue
 

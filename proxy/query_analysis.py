@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.values.datum import dumps
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import iter_terms, parse_query

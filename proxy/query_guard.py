@@ -16,7 +16,7 @@ from weakref import WeakSet
 
 from rewinddb import model, proxy, reql
 from rewinddb.model.errors import Cause, ReqlResourceLimitError
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
 from rewinddb.proxy.memory_relief import GUARANTEED_SHARE, HEADROOM_SHARE, PinnedStates, overflow_largest

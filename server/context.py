@@ -11,7 +11,7 @@ if TYPE_CHECKING:  # worker processes import modules that name the context, and 
     from rewinddb.conf.settings import Settings
     from rewinddb.consensus.logstore import LogStore
     from rewinddb.consensus.node import Node
-    from rewinddb.model.effect import Effect
+    from rewinddb.model.log.effect import Effect
     from rewinddb.proxy.clients import Clients
     from rewinddb.proxy.fibers import FiberPool
     from rewinddb.reql.feeds.hub import FeedHub

@@ -20,7 +20,7 @@ from rocksdict import DBCompressionType, Options, SstFileWriter
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt
-from rewinddb.model.receipts import ReceiptChange
+from rewinddb.model.log.receipts import ReceiptChange
 from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.operating_system.paths import exists
 from rewinddb.storage.catalog_documents import save_catalog

@@ -10,8 +10,9 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import (
+from rewinddb.model.errors import Corrupt
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import (
     AlterTable,
     CreateDatabase,
     CreateIndex,
@@ -27,7 +28,6 @@ from rewinddb.model.effect_types import (
     TableEffect,
     named,
 )
-from rewinddb.model.errors import Corrupt
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.storage.engine import Reader, WriteSet, scan

@@ -12,8 +12,8 @@ from itertools import groupby
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.effect_types import DropIndex, RawEffect, SystemEffect
+from rewinddb.model.log.effect import Effect, Kind
+from rewinddb.model.log.effect_types import DropIndex, RawEffect, SystemEffect
 from rewinddb.storage.catalog_documents import is_obsolete, save_changed, sindex_key, table_key
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, omitted_key, ready_key, sindex_prefix, table_prefix

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
-from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import StorageDamaged
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
+from rewinddb.model.log.effect_types import RawEffect
 from rewinddb.operating_system.paths import exists
 from rewinddb.storage.catalog_documents import (
     INDEXES_HIGH,

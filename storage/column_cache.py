@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from rewinddb.model.column_blocks import Block, Column, ColumnRequest, Decoders, UnfitColumn
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.storage.layout import PREFIX_BYTES
 
 SEGMENT_CHUNKS: Final = 4  # chunks of a scan in one segment

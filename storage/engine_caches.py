@@ -6,7 +6,7 @@ Together they use `RocksSettings.cache_bytes`, including after that budget has c
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
-from rewinddb.model.lazy_row import LAZY_ROWS
+from rewinddb.model.values.lazy_row import LAZY_ROWS
 from rewinddb.storage.cache_buffer import CacheBuffer
 from rewinddb.storage.column_cache import ColumnCache
 from rewinddb.storage.index_lookups import IndexLookupCache, Scan

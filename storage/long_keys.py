@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from rewinddb.model.keys import after_prefix
+from rewinddb.model.values.keys import after_prefix
 
 MAX_KEY_BYTES: Final = 1024  # longest index key stored untruncated
 TAGS: Final = 1 << 16  # maximum entries per row with the same truncated key

@@ -31,7 +31,10 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import (
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
+from rewinddb.model.index_function import IndexFunction
+from rewinddb.model.log.effect import (
     DELETE_ROW,
     PUT_ROW,
     PUT_ROWS,
@@ -42,7 +45,7 @@ from rewinddb.model.effect import (
     packed_contents,
     receipts_in,
 )
-from rewinddb.model.effect_types import (
+from rewinddb.model.log.effect_types import (
     CreateTable,
     DropIndex,
     DropTable,
@@ -52,10 +55,7 @@ from rewinddb.model.effect_types import (
     RowEffect,
     SystemEffect,
 )
-from rewinddb.model.erasure import ERASURE_LIST
-from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
-from rewinddb.model.index_function import IndexFunction
-from rewinddb.model.receipts import ReceiptChange
+from rewinddb.model.log.receipts import ReceiptChange
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents

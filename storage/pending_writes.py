@@ -20,10 +20,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
-from rewinddb.model.effect_types import CreateTable, DropTable, RawEffect
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.packed_rows import unpack_rows
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.log.effect_types import CreateTable, DropTable, RawEffect
+from rewinddb.model.log.packed_rows import unpack_rows
 from rewinddb.storage.catalog_documents import is_obsolete
 from rewinddb.storage.key_prefixes import describe_table, dropped_error
 from rewinddb.storage.rows import Store

@@ -1,4 +1,4 @@
-"""Stores the receipts of idempotency keys (`model/receipts`) beside the rows, so that they take no memory.
+"""Stores the receipts of idempotency keys (`model/log/receipts`) beside the rows, so that they take no memory.
 
 Each has two engine keys: one by which a repeat finds it, and one by which the leader finds those that have expired.
 """
@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import batched
 from typing import Final
 
-from rewinddb.model.receipts import EXPIRY_BYTES, ReceiptChange
+from rewinddb.model.log.receipts import EXPIRY_BYTES, ReceiptChange
 from rewinddb.storage.engine import Reader, WriteSet, scan
 from rewinddb.storage.layout import EXPIRIES_PREFIX, PREFIX_BYTES, RECEIPTS_PREFIX, prefix_end
 

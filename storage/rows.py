@@ -1,7 +1,7 @@
 """Read access to the applied state: rows, secondary index entries, row counts and the catalog.
 
 A `Store` never writes; `storage/machine` does, and shares its dicts with the `Store`. Keys are order-preserving bytes
-(`model/order`), and rows are the JSON text sent to drivers.
+(`model/values/order`), and rows are the JSON text sent to drivers.
 
 Invariant: a read of a table that is not in the store's catalog, or of an index that is not complete, raises
 ReqlOpFailedError. Every query reads through a `Store`, so none can take a dropped range for the end of its data.
@@ -295,7 +295,7 @@ class LiveStore(Store):
         self._ready = None
 
     def receipt(self, receipt_id: bytes) -> tuple[bytes, bytes] | None:
-        """Returns the slot and the record of a receipt (`model/receipts`), if there is one."""
+        """Returns the slot and the record of a receipt (`model/log/receipts`), if there is one."""
         value = self._engine.get_uncached(RECEIPTS_PREFIX + receipt_id)
         return None if value is None else as_change(receipt_id, value)
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from rewinddb.model.errors import Corrupt, StorageDamaged
-from rewinddb.model.receipts import ReceiptChange
+from rewinddb.model.log.receipts import ReceiptChange
 from rewinddb.operating_system.paths import entries
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.checking import stored_index

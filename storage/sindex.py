@@ -35,8 +35,8 @@ from rewinddb.model.index_function import (
     component_terms,
     omitted_primary_key,
 )
-from rewinddb.model.lazy_row import differing_fields
 from rewinddb.model.scan_pause import LongScan
+from rewinddb.model.values.lazy_row import differing_fields
 from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries, primary_key_in

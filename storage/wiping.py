@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.errors import DiskFull, RewindError
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.paths import entries
 from rewinddb.storage.compaction_sizes import Ranges, files_within
 from rewinddb.storage.engine import StoredFile, WriteSet

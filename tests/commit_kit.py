@@ -2,8 +2,8 @@
 
 from types import SimpleNamespace
 
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, packed_contents
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, packed_contents
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.server.data.commit import CommitGate
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries

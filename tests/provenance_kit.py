@@ -1,7 +1,7 @@
 """A catalog with the database `db`, changed as a server and its restores change it."""
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.provenance import Source, copy_effect, with_provenance_effects
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 

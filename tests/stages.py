@@ -10,7 +10,7 @@ CORES = int(os.environ.get("CORES") or os.cpu_count())
 PYTHON = (sys.executable, "-m")
 PACKAGES = ["integration/app/test_dist.py", "integration/manual/test_site.py"]
 DEPLOYED_IN_CI = (
-    "integration/backup/test_bad_deployment.py",
+    "integration/history/test_bad_deployment.py",
     "integration/backup/test_table_definition.py",
     "integration/cli/test_hints.py",
     "integration/cli/test_query_command.py",

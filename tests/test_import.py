@@ -33,7 +33,7 @@ SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
 LATE = (
     "rewinddb.backup.images.retirement",
     "rewinddb.backup.recovery.restore.index_jobs",
-    "rewinddb.backup.service.undo.undo_runner",
+    "rewinddb.history.undo.undo_runner",
     "rewinddb.backup.vaults.archiving.archive_job",
 )
 

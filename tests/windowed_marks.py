@@ -1,6 +1,6 @@
 """Origin marks as releases up to 0.3.0 wrote them: a number is defined once in each window of the log."""
 
-from rewinddb.model import origin
+from rewinddb.model.log import origin
 
 
 class WindowedMarks:

@@ -9,8 +9,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, NotRequired, TypedDict
 
-from rewinddb.model.effect import Effect, decode
-from rewinddb.model.effect_types import (
+from rewinddb.model.errors import Corrupt, RewindError, ToolFailed
+from rewinddb.model.log.effect import Effect, decode
+from rewinddb.model.log.effect_types import (
     AlterTable,
     CreateDatabase,
     CreateTable,
@@ -21,8 +22,7 @@ from rewinddb.model.effect_types import (
     TableEffect,
     named,
 )
-from rewinddb.model.errors import Corrupt, RewindError, ToolFailed
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.operating_system.paths import exists
 from rewinddb.wal.files import Files, OsFiles
 from rewinddb.wal.log_state import LogState

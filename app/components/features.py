@@ -10,24 +10,24 @@ from rewinddb.app.storage_files import open_storage
 from rewinddb.backup.service.automatic_backups import AutomaticBackups
 from rewinddb.backup.service.declared.service import DeclaredBackups
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
-from rewinddb.backup.service.erasure.local_purge import PurgePorts
-from rewinddb.backup.service.erasure.member import PURGES
-from rewinddb.backup.service.erasure.request import ERASURES
-from rewinddb.backup.service.erasure.service import ErasureService
-from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.kept_tables import KeptTables
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.running_writers import RunningWriters
 from rewinddb.backup.service.succession.service import SuccessionService
 from rewinddb.backup.service.tables import backup_tables
-from rewinddb.backup.service.time_travel.cache import create_time_travel
-from rewinddb.backup.service.time_travel.history_log import HistoryLog
-from rewinddb.backup.service.time_travel.inherited_log import InheritedEntries
 from rewinddb.branches.diff.service import branch_diffs_table
 from rewinddb.branches.erasure import BranchErasures
 from rewinddb.branches.process import BranchEntryPoint
 from rewinddb.branches.service import create_branch_service
 from rewinddb.branches.table import branches_table
+from rewinddb.history.erasure.local_purge import PurgePorts
+from rewinddb.history.erasure.member import PURGES
+from rewinddb.history.erasure.request import ERASURES
+from rewinddb.history.erasure.service import ErasureService
+from rewinddb.history.service import HistoryService
+from rewinddb.history.time_travel.cache import create_time_travel
+from rewinddb.history.time_travel.history_log import HistoryLog
+from rewinddb.history.time_travel.inherited_log import InheritedEntries
 from rewinddb.migration.cutover.service import CutoverService
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.ownership import HOLDING, OWNED, OWNERSHIP, ROLLING_BACK, UNBLOCKING, is_in_state

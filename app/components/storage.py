@@ -12,8 +12,8 @@ from rewinddb.app.storage_startup import check_files
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
 from rewinddb.conf.settings import Settings
-from rewinddb.model.effect import encode
-from rewinddb.model.stretches import ID_BYTES, Stretch, beginning_effects
+from rewinddb.model.log.effect import encode
+from rewinddb.model.log.stretches import ID_BYTES, Stretch, beginning_effects
 from rewinddb.server.cluster.service import open_log
 from rewinddb.server.data.cursor_files import release_disk_space
 from rewinddb.server.data.disk_reads import DiskReads

@@ -36,10 +36,10 @@ from rewinddb.backup.vaults.planning.successors import base_url, read_lineage
 from rewinddb.backup.vaults.planning.vault_time import log_end_ms
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import WallClock
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_size, format_time, plural
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.succession import KEY, SUCCESSION, Succession
+from rewinddb.model.text.formatting import format_size, format_time, plural
 from rewinddb.operating_system.os_calls import wall_seconds
 from rewinddb.server.cluster.discovery_protocol import normalize_peers
 from rewinddb.server.cluster.members import VOTER, current_members

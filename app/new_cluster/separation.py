@@ -39,14 +39,14 @@ from rewinddb.migration.replication.documents import stop_replication_effects
 from rewinddb.migration.replication.resumption import ending_effects
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum
-from rewinddb.model.effect import Effect, time_of
-from rewinddb.model.effect_types import DeleteSystem
-from rewinddb.model.formatting import format_time
 from rewinddb.model.kept_tables import release_effects
+from rewinddb.model.log.effect import Effect, time_of
+from rewinddb.model.log.effect_types import DeleteSystem
+from rewinddb.model.log.stretches import inheriting_effects
 from rewinddb.model.scratch_databases import scratch_databases
-from rewinddb.model.stretches import inheriting_effects
 from rewinddb.model.succession import Ancestry, Succession, TermEnds, succession_of
 from rewinddb.model.table_definition import pause_effects
+from rewinddb.model.text.formatting import format_time
 from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import DiscoveryState, update_discovery_state
 from rewinddb.server.cluster.members import delete_foreign_members

@@ -9,7 +9,7 @@ from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive, Lineage
 from rewinddb.backup.vaults.planning.successors import base_url, read_lineage
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 
 def check_not_stale(

@@ -12,7 +12,7 @@ import msgspec
 
 from rewinddb.app.standby.files import JobStatus, Promotion, Request, StandbyFiles, State, is_locked
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.formatting import format_duration, format_time
+from rewinddb.model.text.formatting import format_duration, format_time
 from rewinddb.operating_system.os_calls import boot_seconds, locked_directory, wall_seconds
 from rewinddb.operating_system.paths import exists, is_dir
 

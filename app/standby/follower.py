@@ -20,7 +20,6 @@ from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.history import History, vault_history
 from rewinddb.backup.recovery.reading.restore_plan import RetryPolicy, image_error
-from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey
@@ -28,9 +27,10 @@ from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, resolve_stop
+from rewinddb.history.erasure.member import PURGES
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.model.formatting import format_size, format_time
+from rewinddb.model.text.formatting import format_size, format_time
 
 ROUND_BYTES: Final = 64 << 20  # of segments that are replayed between two polls
 DELAY_STEPS: Final = 100  # a delayed standby advances in steps, because each one reads its current segment again

@@ -24,7 +24,7 @@ from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.formatting import format_duration
+from rewinddb.model.text.formatting import format_duration
 from rewinddb.operating_system.os_calls import boot_seconds, locked_directory, wall_seconds
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.host.heap import limit_malloc_arenas

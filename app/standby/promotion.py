@@ -40,9 +40,9 @@ from rewinddb.migration.replication.ownership import is_held, replaced_source
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import BadSetting, RewindError, StorageDamaged
-from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import paused_notices
+from rewinddb.model.text.formatting import format_time
 from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.server.cluster.new_log import create_log
 from rewinddb.server.host.data_directory import STAGING, DataDirectory

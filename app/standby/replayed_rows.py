@@ -21,13 +21,13 @@ from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.index_build import check_and_build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.rebuild import LogReplay
 from rewinddb.backup.recovery.restore.restore_directory import check_space
-from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.history.erasure.member import PURGES
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import PutSystem, named
 from rewinddb.model.erasure import ErasureList
 from rewinddb.model.errors import DiskFull, RewindError
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import PutSystem, named
 from rewinddb.model.storage_findings import Finding
 from rewinddb.operating_system.os_calls import boot_seconds
 from rewinddb.reql.compilation.index_functions import index_function

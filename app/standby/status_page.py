@@ -5,7 +5,7 @@ from typing import Final
 
 from rewinddb.app.standby.control import StandbyStatus
 from rewinddb.app.standby.files import State
-from rewinddb.model.formatting import format_duration
+from rewinddb.model.text.formatting import format_duration
 
 PAGE: Final = """<!doctype html>
 <html lang="en">

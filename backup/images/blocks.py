@@ -13,7 +13,7 @@ from rewinddb.backup.vaults.format.prefetch import map_ahead
 from rewinddb.backup.vaults.format.sealing import content_hash, decompress, open_sealed
 from rewinddb.backup.vaults.format.vault import Vault, reading
 from rewinddb.model.errors import Corrupt, UnfitArchive
-from rewinddb.model.packed_rows import decode_rows
+from rewinddb.model.log.packed_rows import decode_rows
 
 READ_AHEAD: Final = 4  # blocks fetched and decompressed while one is being used
 

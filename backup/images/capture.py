@@ -21,11 +21,11 @@ from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, 
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import confirm_written
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import DatabaseEffect, TableEffect, named
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import DatabaseEffect, TableEffect, named
 from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.suggestions import did_you_mean
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 

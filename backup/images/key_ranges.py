@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from itertools import count
 from typing import NamedTuple
 
-from rewinddb.model.key_splits import split_points
+from rewinddb.model.values.key_splits import split_points
 
 
 class KeyRange(NamedTuple):

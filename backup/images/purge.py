@@ -17,8 +17,8 @@ from rewinddb.backup.vaults.format.vault_contents import HOLDS, IMAGES, LOG, lis
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.retention import StillRequired
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.effect import time_of
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.log.effect import time_of
 
 MAX_ROUNDS: Final = 5  # a merge that is under way stores deleted entries again, and then their key filter
 

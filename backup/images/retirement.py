@@ -48,7 +48,7 @@ from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive
 from rewinddb.backup.vaults.planning.recovery_target import find_image
 from rewinddb.backup.vaults.planning.restorable import survey
-from rewinddb.model.effect_types import PutSystem
+from rewinddb.model.log.effect_types import PutSystem
 from rewinddb.model.succession import HANDOVER
 
 NO_OWN_BACKUP: Final = "this cluster has no base backup of the whole server yet"

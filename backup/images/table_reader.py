@@ -16,7 +16,7 @@ from typing import NamedTuple
 from rewinddb.backup.images.blocks import BlockContent, first_key, read_ahead, read_block, read_content
 from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, TableImage
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.packed_rows import encode_rows
 
 Rows = tuple[list[bytes], list[bytes]]
 """(keys, rows) in key order."""

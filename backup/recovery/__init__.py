@@ -1,1 +1,1 @@
-"""Point-in-time recovery: rebuilds, compares, searches and verifies past states from a base backup and the log."""
+"""Point-in-time recovery: rebuilds and verifies past states from a base backup and the log."""

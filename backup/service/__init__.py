@@ -11,7 +11,7 @@
     issues, metrics                 monitoring
     declared/                       the vaults and schedules of the settings file
     checkpoints/, images/           local checkpoints and base backups
-    restore/, undo/, time_travel/   restores, undo and time-travel queries
+    history_reader                  chooses between checkpoints and vaults for a job that reads the past
 
 Heavy work runs in worker processes (`server/jobs`). Each step is committed to the log before it is reported.
 """

@@ -32,7 +32,7 @@ from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import time_of
+from rewinddb.model.log.effect import time_of
 from rewinddb.model.succession import handover_of
 from rewinddb.server.jobs.documents import ignore_logged_failure
 from rewinddb.server.jobs.supervisor import Supervisor

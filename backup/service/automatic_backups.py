@@ -17,7 +17,7 @@ from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.succession import succession_of
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.documents import SystemDocuments

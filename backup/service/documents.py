@@ -20,10 +20,10 @@ from rewinddb.backup.vaults.format.vault import Label, check_new_url
 from rewinddb.backup.vaults.lifecycle.retention import POLICY_FIELDS, parse_policy
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, Row, replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.model.suggestions import did_you_mean
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.text.suggestions import did_you_mean
+from rewinddb.model.text.user_paths import expand_home
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse

@@ -26,11 +26,11 @@ from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.successors import is_successor_location
-from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_time
+from rewinddb.model.log.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
+from rewinddb.model.text.formatting import format_time
 from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher

@@ -16,9 +16,9 @@ from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.vaults.format.access import find_secret
 from rewinddb.backup.vaults.format.vault import parse_other_owner
 from rewinddb.model.documents import Row
-from rewinddb.model.formatting import format_duration, format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import succession_of
+from rewinddb.model.text.formatting import format_duration, format_size
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.queue import FAILED
 

@@ -14,12 +14,12 @@ import msgspec
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.kept_space import KeptSpace, Release
 from rewinddb.model.catalog import Catalog, KeptTable, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateTable, DropTable, ReviveTable, TableEffect
-from rewinddb.model.formatting import format_size
 from rewinddb.model.kept_tables import release_effects
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateTable, DropTable, ReviveTable, TableEffect
 from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.text.formatting import format_size
 from rewinddb.server.cluster.members import KEEPS_NO_HISTORY
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.destructive_queries import is_accident

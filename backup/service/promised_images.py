@@ -13,7 +13,7 @@ from rewinddb.backup.vaults.planning.inventory import ImageOutline
 from rewinddb.model import documents
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Document, replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 
 
 class PromisedImage(Document, frozen=True, kw_only=True):

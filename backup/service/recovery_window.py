@@ -11,9 +11,9 @@ import msgspec
 from rewinddb.backup.service.checkpoints.window_start import Reason
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, gaps_field
-from rewinddb.model.formatting import format_duration
 from rewinddb.model.issue import Issue
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.text.formatting import format_duration
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import Row, SystemTable
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.jobs.queue import Job
 
 

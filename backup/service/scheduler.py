@@ -23,10 +23,10 @@ from rewinddb.backup.service.documents import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.text.formatting import format_time
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, time_at
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument

@@ -19,7 +19,7 @@ from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import ImageOutline, VaultListing
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.host.disks import Storage, storage_of
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 

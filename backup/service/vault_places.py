@@ -13,7 +13,7 @@ from rewinddb.backup.service.documents import VAULTS, VaultDocument, change_imag
 from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.jobs.documents import Timestamp
 
 

@@ -71,8 +71,8 @@ from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Effect
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled

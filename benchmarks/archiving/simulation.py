@@ -27,7 +27,7 @@ from rewinddb.backup.vaults.format.sealing import Keyring
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.inventory import list_vault
-from rewinddb.model.effect import PUT_ROW, encode
+from rewinddb.model.log.effect import PUT_ROW, encode
 from rewinddb.wal.log_tail import Known
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 

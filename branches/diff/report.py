@@ -5,8 +5,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from rewinddb.backup.recovery.queries.diff import KeyChange
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.history.queries.diff import KeyChange
 from rewinddb.server.jobs.messages import SimpleRequest
 
 

@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
-from rewinddb.backup.recovery.queries.diff import CHANGED, DELETED, INSERTED, KeyChange, changed_fields
 from rewinddb.backup.recovery.reading.image_rows import ImageRows
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.branches.diff.report import FieldCounts, TableChanges
-from rewinddb.model import datum as d
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.history.queries.diff import CHANGED, DELETED, INSERTED, KeyChange, changed_fields
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes
 
 KEYS_PER_READ: Final = 16  # few, because a row can be large
 MAX_FIELDS: Final = 200  # counted per table; objects that are used as maps have arbitrarily many

@@ -19,13 +19,13 @@ from twisted.internet.threads import deferToThread
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo
 from rewinddb.backup.service.history_reader import HistoryReader
-from rewinddb.backup.service.history_tables import OnProgress, computed_table, running_key, with_progress
 from rewinddb.branches.diff.ancestry import Position, spans_between
 from rewinddb.branches.diff.report import BranchDiff, DiffBranches, LogRange, Side
 from rewinddb.branches.process import DESCRIBE_LOG
 from rewinddb.branches.provenance import SERVER, Provenance, read_provenance
 from rewinddb.branches.request import BRANCHES
 from rewinddb.branches.service import BranchService
+from rewinddb.history.tables import OnProgress, computed_table, running_key, with_progress
 from rewinddb.model.errors import RewindError
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.env import Env

@@ -25,10 +25,10 @@ from rewinddb.branches.prepare.statements import (
 )
 from rewinddb.branches.prepare.table_changes import RowChange
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
+from rewinddb.model.log.effect import encode
 from rewinddb.model.provenance import forget_keys_effects
-from rewinddb.model.row_schema import compile_schema
+from rewinddb.model.schemas.row_schema import compile_schema
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.syntax.ids import Term

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.branches.prepare.table_changes import RowChange, StoredRow
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
+from rewinddb.model.values import datum as d
 from rewinddb.storage.bulk_load import FILE_BYTES, SortedFile, write_sorted
 from rewinddb.storage.layout import count_key, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.wiping import WipingEngine

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import PrepareFailed, TableChange
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.printing import print_datum
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.printing import print_datum
 from rewinddb.reql.runtime.values import Func
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.tables.row_writer import check_row, is_changed, stored_text

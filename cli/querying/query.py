@@ -26,7 +26,7 @@ from rewinddb.cli.querying.shell import Shell
 from rewinddb.cli.system_tables import BRANCHES
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import parse_duration_ms
+from rewinddb.model.text.formatting import parse_duration_ms
 
 query_options = combine(
     click.option("--db", default="test", metavar="NAME", help="Default database. [test]"),

@@ -23,8 +23,8 @@ from rewinddb.cli.querying.query_session import is_feed
 from rewinddb.cli.querying.terminal_output import format_records, page
 from rewinddb.cli.wrapping import fits_width
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.escaping import escape_invisible, escape_line
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.escaping import escape_invisible, escape_line
+from rewinddb.model.text.formatting import plural
 
 FORMATS: Final = ("table", "json", "ndjson", "csv")
 PAGE_ROWS: Final = 200  # a table's columns are chosen and aligned for this many rows at a time

@@ -21,7 +21,7 @@ from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import COMMAND_FUNCTION, ScriptText, join_chains
 from rewinddb.cli.querying.scripts.runner import Script
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.escaping import escape_indented
+from rewinddb.model.text.escaping import escape_indented
 
 FIRST_SILENCE_S: Final = 0.5  # a pause of a pipe after which its statements run, although it is still open
 SILENCE_S: Final = 0.02  # the same after the first such pause

@@ -8,7 +8,7 @@ from itertools import chain
 import click
 
 from rewinddb.cli.wrapping import wrap
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.text.escaping import escape_line
 
 
 def format_records(records: list[dict[str, str]], width: int) -> list[str]:

@@ -19,9 +19,9 @@ from typing import Any
 import orjson
 
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.pseudo_binary import binary_bytes
 from rewinddb.model.rethinkdb.function_blob import ObsoleteFunction, decode_index_function, decode_write_hook
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, TableName
+from rewinddb.model.values.pseudo_binary import binary_bytes
 
 FORMAT = 1
 CONTENTS, MANIFEST = "contents.rewinddb", "manifest.rewinddb"

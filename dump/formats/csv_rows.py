@@ -25,7 +25,7 @@ from rewinddb.dump.formats.csv_reader import CsvReader
 from rewinddb.dump.formats.csv_title import CsvRecord
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.exact_bytes import compact_copy
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 _BATCH_ROWS = 500
 _MAX_LISTED_COLUMNS = 100

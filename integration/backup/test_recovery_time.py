@@ -12,7 +12,7 @@ from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
-from rewinddb.backup.service.restore.index_builds import MIN_ENTRIES
+from rewinddb.history.restore.index_builds import MIN_ENTRIES
 
 TABLE, LOCAL = r.table("t"), r.table("t", read_mode="outdated")
 INDEXES = {f"mod{divisor}": r.row["id"] % divisor for divisor in range(2, 12)}

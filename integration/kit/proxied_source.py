@@ -20,7 +20,7 @@ from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.vaults import SYSTEM, add_vault
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 
 @contextmanager

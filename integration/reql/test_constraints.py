@@ -31,7 +31,7 @@ from integration.kit.driver_tools import driver_tool
 from integration.kit.replication import SHOP, source  # noqa: F401 - a fixture
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
-from rewinddb.backup.recovery.queries.undo_targets import MAX_LISTED
+from rewinddb.history.queries.undo_targets import MAX_LISTED
 
 
 def keys(conn, table=T):

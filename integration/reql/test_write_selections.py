@@ -19,9 +19,9 @@ from integration.kit.clusters import Cluster, Faults
 from integration.kit.raw_driver import encode
 from integration.kit.vaults import job
 from integration.kit.waiting import wait_until
-from rewinddb.model.effect import decode, row_changes
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.log.effect import decode, row_changes
+from rewinddb.model.log.origin import OriginReader
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import iter_terms
 from rewinddb.reql.syntax.registry import TERMS

@@ -14,7 +14,7 @@ from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.users import USERS, User, UserGrants, with_credential
 from rewinddb.proxy.auth import Credential, make_credential
 from rewinddb.reql.context.permissions import ADMIN, LOCAL, SYSTEM_DB

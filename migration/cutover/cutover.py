@@ -23,8 +23,8 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.ownership import HOLDING, OWNED, Ownership, ownership
 from rewinddb.migration.replication.replicator import Replicator
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Effect
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.queue import Job
 

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Final
 
-from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.dump.stored_functions import hook_blob, index_blob
+from rewinddb.history.restore.writing import PipelinedData
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.catalog import Catalog

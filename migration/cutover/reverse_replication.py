@@ -24,8 +24,8 @@ from rewinddb.migration.replication.source_requests import SourceRequests
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.users import USERS
 from rewinddb.proxy.auth import Credential
 from rewinddb.server.jobs.documents import SystemDocuments

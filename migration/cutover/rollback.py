@@ -44,8 +44,8 @@ from rewinddb.migration.replication.schema import function_digest
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.users import USERS
 from rewinddb.reql.context.permissions import ADMIN

@@ -36,9 +36,9 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Collection as DocumentCollection
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobDocument
 

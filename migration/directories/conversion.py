@@ -30,12 +30,12 @@ from rewinddb.migration.directories.server_directory import ServerDirectory
 from rewinddb.migration.directories.source import Source, SourceTable, open_source
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateDatabase, SetWriteHook
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
-from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateDatabase, SetWriteHook
 from rewinddb.model.rethinkdb.tree_keys import END, START
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
+from rewinddb.model.text.formatting import format_size, plural
 from rewinddb.model.users import USERS
 from rewinddb.operating_system.paths import exists, is_file
 from rewinddb.operating_system.publishing import publish_directory

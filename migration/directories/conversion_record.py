@@ -12,7 +12,7 @@ import msgspec
 from rewinddb.migration.directories.block_file import CommittedFile
 from rewinddb.migration.directories.findings import Damaged, UnsupportedFormat
 from rewinddb.model.errors import Corrupt, RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 from rewinddb.operating_system.os_calls import write_atomically
 from rewinddb.operating_system.paths import exists
 from rewinddb.server.host.rethinkdb_files import CONVERSION_RECORD, rethinkdb_files

@@ -6,8 +6,8 @@ from typing import Final
 from msgspec import Struct
 
 from rewinddb.model.errors import ReqlError, RewindError, UnfitArchive
-from rewinddb.model.formatting import plural
 from rewinddb.model.rethinkdb.tree_keys import format_tree_key
+from rewinddb.model.text.formatting import plural
 
 MAX_SUMMARY_LINES: Final = 12
 

@@ -12,10 +12,10 @@ from rewinddb.migration.directories.hash_shard import MAX_LISTED_KEYS, HashShard
 from rewinddb.migration.directories.replicas import choose_sources
 from rewinddb.migration.directories.source import SourceTable
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
-from rewinddb.model.formatting import plural
 from rewinddb.model.rethinkdb.surrogates import ChangedRows
 from rewinddb.model.rethinkdb.tree_keys import format_tree_key
 from rewinddb.model.selection import TableName
+from rewinddb.model.text.formatting import plural
 
 MAX_KEY_RANGES: Final = 1000  # per hash shard; the last one then includes all further losses
 PROGRESS_ROWS: Final = 1000

@@ -24,9 +24,9 @@ from rewinddb.migration.directories.source import Source, open_source
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.selection import SYSTEM_DATABASE, Renames, TableName
 from rewinddb.model.users import SYSTEM_DB_UUID
+from rewinddb.model.values.pseudo_binary import make_binary
 from rewinddb.proxy.auth import Credential
 from rewinddb.server.system_tables.table import system_table_uuid
 

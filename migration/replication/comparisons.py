@@ -21,9 +21,9 @@ from rewinddb.migration.replication.replicator import Replicator
 from rewinddb.migration.replication.status import LastComparison
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.selection import Selection
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 

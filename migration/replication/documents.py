@@ -8,7 +8,7 @@ from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
 from rewinddb.migration.cutover.worker.layouts import Layout
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, Number, replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.jobs.documents import Timestamp
 
 

@@ -7,10 +7,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from rewinddb.backup.service.restore.writing import MAX_IN_FLIGHT, PipelinedData
+from rewinddb.history.restore.writing import MAX_IN_FLIGHT, PipelinedData
 from rewinddb.migration.replication.worker.merge import RowWrites, is_between
 from rewinddb.model.errors import Overloaded, RewindError
-from rewinddb.model.origin import Origin, WritingQuery
+from rewinddb.model.log.origin import Origin, WritingQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.server.data.commit import GatedBatch

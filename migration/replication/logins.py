@@ -13,7 +13,7 @@ from rewinddb.migration.replication.worker.address import parse_address
 from rewinddb.migration.upstream.servers import UpstreamServers
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.user_paths import expand_home
 from rewinddb.model.users import USERS
 from rewinddb.proxy.delegated_login import AuthLink
 from rewinddb.reql.context.permissions import ADMIN

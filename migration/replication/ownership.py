@@ -14,8 +14,8 @@ from rewinddb.migration.cutover.worker.messages import Hooks, ReverseState
 from rewinddb.migration.replication.documents import ReplicaDocument, SourceDocument
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, Number
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Effect
 
 HOLDING: Final = "holding"
 OWNED: Final = "here"

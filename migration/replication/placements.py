@@ -18,7 +18,7 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.worker.messages import SourceCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.reql.context.permissions import ADMIN
 
 

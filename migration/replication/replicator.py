@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from twisted.python.failure import Failure
 
-from rewinddb.backup.service.restore.writing import PipelinedData
+from rewinddb.history.restore.writing import PipelinedData
 from rewinddb.migration.cutover.worker.messages import RequestResult
 from rewinddb.migration.replication.documents import SOURCES, SYNC_STATES, SourceDocument, SyncState, replicas
 from rewinddb.migration.replication.local_copy import BATCH_ROWS, LocalCopy, RowWriter, Scan
@@ -31,13 +31,13 @@ from rewinddb.migration.replication.worker.comparison import TableComparison
 from rewinddb.migration.replication.worker.merge import TableMerge
 from rewinddb.migration.replication.worker.messages import Read, ReplicationCommand, ReplicationEvent, SourceCatalog
 from rewinddb.migration.replication.worker.outbox import unpack_changes, unpack_read_items
+from rewinddb.migration.row_digests import row_digest
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.origin import WritingQuery
-from rewinddb.model.packed_rows import unpack_rows
-from rewinddb.model.row_digests import row_digest
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.log.packed_rows import unpack_rows
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.responses import Interrupted
 from rewinddb.server.data.admission import WriteAdmission

@@ -24,7 +24,7 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.ownership import is_owner
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.succession import Handover
 from rewinddb.server.jobs.documents import Timestamp
 

@@ -22,12 +22,12 @@ from rewinddb.migration.replication.documents import (
     stored_source,
 )
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
-from rewinddb.model import effect_types
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.expected_constraints import NOTHING, expect_effects
+from rewinddb.model.log import effect_types
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.model.selection import NAME
 from rewinddb.model.table_definition import TableDefinition, lift_effects

@@ -46,7 +46,7 @@ from rewinddb.migration.replication.sync_states import SyncStateRecorder
 from rewinddb.migration.replication.worker.messages import Delays, ReadSource, ReplicationCommand, ReplicationEvent
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, ignore_logged_failure

@@ -32,7 +32,7 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Number, replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments
 

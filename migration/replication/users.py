@@ -20,7 +20,7 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.worker.messages import Grant, SourceCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.users import USERS, Scope, User, UserGrants, with_credential
 from rewinddb.proxy.auth import DEFAULT_ITERATIONS, Credential
 from rewinddb.reql.context.permissions import ADMIN, LOCAL

@@ -11,14 +11,14 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.backup.recovery.queries.diff import DiffPage, DiffReport, TableReport, compare
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
-from rewinddb.model import datum as d
+from rewinddb.history.queries.diff import DiffPage, DiffReport, TableReport, compare
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 
 PAGE_KEYS: Final = 1000  # the limit of the table `differences`
 PAGE_COST_ROWS: Final = 5000  # a page costs about as much as comparing this many rows, and one more for ten changes

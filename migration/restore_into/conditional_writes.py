@@ -9,10 +9,10 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
 from rewinddb.migration.digest_queries import rows_with_keys
-from rewinddb.model import datum as d
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.row_digests import row_digest
+from rewinddb.migration.row_digests import row_digest
 from rewinddb.model.selection import TableName
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 
 BATCH_BYTES: Final = 4 << 20
 GROUP_BYTES: Final = 128 << 10  # RethinkDB sends all new rows of a write to each shard that it involves

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 from rewinddb.migration.restore_into.conditional_writes import Replacement, rows_by_key
 from rewinddb.migration.restore_into.table_diff import RowSource
-from rewinddb.model import datum as d
 from rewinddb.model.field_changes import is_same
-from rewinddb.model.order import equal
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.order import equal
 
 
 def is_skipped(old: bytes | None, new: bytes | None) -> bool:

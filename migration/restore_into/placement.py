@@ -16,9 +16,9 @@ from rewinddb.migration.replication.documents import Placement, UserPermissions
 from rewinddb.migration.restore_into.permissions import Need, missing_permissions
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, valid_settings
+from rewinddb.model.text.formatting import plural
 
 _SYSTEM: Final = r.db(SYSTEM_DATABASE)
 

@@ -17,10 +17,10 @@ from rewinddb.dump.driver_client import (
 from rewinddb.dump.unique_keys import TargetTable
 from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
 from rewinddb.migration.restore_into.table_diff import RANGE_ROWS
-from rewinddb.model import datum as d
+from rewinddb.migration.row_digests import KeyDigests, parse_key_digest
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.row_digests import KeyDigests, parse_key_digest
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 
 
 class RemoteTable(TargetTable):

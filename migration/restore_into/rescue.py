@@ -30,8 +30,8 @@ from rewinddb.migration.restore_into.table_diff import RowSource, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.text.formatting import plural
 
 BATCH_ROWS: Final = 200
 

@@ -42,9 +42,9 @@ from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.migration.restore_into.unique_keys import find_blockers
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.model.table_definition import EXPIRY, expiring_notice, paused_notice
+from rewinddb.model.values.keys import key_from_bytes
 
 CLIENTS: Final = 8
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from rewinddb.model.row_digests import KeyDigests, differing
+from rewinddb.migration.row_digests import KeyDigests, differing
 
 RANGE_ROWS: Final = 2000
 

@@ -17,9 +17,9 @@ from rewinddb.migration.replication.documents import Placement
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RowSource
 from rewinddb.migration.source_jobs.worker.messages import REPLICA_STATES, ReplicaState
-from rewinddb.model.formatting import format_time
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import GapPeriod, dumped_fields
+from rewinddb.model.text.formatting import format_time
 
 
 @dataclass(frozen=True, slots=True)

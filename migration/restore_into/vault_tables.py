@@ -17,8 +17,8 @@ from rewinddb.backup.recovery.restore.rebuild import TableSubset
 from rewinddb.dump.formats.archive_format import parse_info
 from rewinddb.migration.replication.documents import placement_of
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
+from rewinddb.migration.row_digests import KeyDigests, row_digest
 from rewinddb.model.catalog import Table
-from rewinddb.model.row_digests import KeyDigests, row_digest
 from rewinddb.model.selection import TableName
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 

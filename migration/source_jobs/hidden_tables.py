@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from rewinddb.backup.service.documents import BackupJob
-from rewinddb.backup.service.erasure.request import ErasureJob
-from rewinddb.backup.service.restore.request import RestoreJob
-from rewinddb.backup.service.undo.request import UndoJob
+from rewinddb.history.erasure.request import ErasureJob
+from rewinddb.history.restore.request import RestoreJob
+from rewinddb.history.undo.request import UndoJob
 from rewinddb.migration.replication.documents import current_source, replicas
 from rewinddb.migration.replication.resumption import replicate_arguments, resumable_replication
 from rewinddb.migration.source_jobs.proving import selects

@@ -11,17 +11,17 @@ from functools import partial
 from typing import Final
 
 from rewinddb.backup.recovery.reading.history_source import HistorySource
-from rewinddb.backup.service.restore.request import RestoreJob, find_table, validate_tables
-from rewinddb.backup.service.restore.restore_runner import restore_sources
+from rewinddb.history.restore.request import RestoreJob, find_table, validate_tables
+from rewinddb.history.restore.restore_runner import restore_sources
 from rewinddb.migration.replication.documents import replicas
 from rewinddb.migration.source_jobs.context import SourceContext
 from rewinddb.migration.source_jobs.worker.messages import RestorePlanned, RestoreToSource, SourceAccess
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.provenance import Source, copy_effect
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress

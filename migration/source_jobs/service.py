@@ -11,13 +11,13 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from rewinddb.backup.recovery.restore.gap_report import format_gap
-from rewinddb.backup.service.history_tables import computed_table
 from rewinddb.backup.service.replicated_source import Proofs, Resumption
-from rewinddb.backup.service.restore.request import RestoreJob, target_text
 from rewinddb.backup.service.service import BackupService
-from rewinddb.backup.service.undo.conflict_files import ConflictFile
-from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap
+from rewinddb.history.restore.request import RestoreJob, target_text
+from rewinddb.history.tables import computed_table
+from rewinddb.history.undo.conflict_files import ConflictFile
+from rewinddb.history.undo.request import UndoJob
 from rewinddb.migration.replication.documents import PAST_GAPS, SYNC_STATES, replicas
 from rewinddb.migration.replication.resumption import resumable_replication, resuming_effects
 from rewinddb.migration.replication.service import ReplicationService

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Final
 
 from rewinddb.backup.recovery.reading.history_source import HistorySource
-from rewinddb.backup.service.undo.conflict_files import ConflictFile
-from rewinddb.backup.service.undo.request import UNDOS, UndoJob
+from rewinddb.history.undo.conflict_files import ConflictFile
+from rewinddb.history.undo.request import UNDOS, UndoJob
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.table_proofs import TIMELY_S
 from rewinddb.migration.source_jobs.context import SourceContext
@@ -19,9 +19,9 @@ from rewinddb.migration.source_jobs.undo_journal import JournalEntry, journal_ef
 from rewinddb.migration.source_jobs.worker.messages import SourceAccess, SourceTable, UndoAtSource, UndoStep, period_ms
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.text.formatting import format_time
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed

@@ -14,12 +14,12 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from rewinddb.model import datum as d
+from rewinddb.history.rules.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowText, WriteSelection
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document
-from rewinddb.model.effect import Effect
 from rewinddb.model.field_changes import MISSING, Path, changes_between
-from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowText, WriteSelection
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.values import datum as d
 
 SENT: Final = "sent"
 WRITTEN: Final = "written"

@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from rewinddb.migration.upstream.local_queries import system_table_name
-from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.values.datum import dumps
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
 from rewinddb.reql.syntax.traits import ADMINISTERS, NEEDS_LEADER, READS_NO_ROWS, WRITES_ROWS

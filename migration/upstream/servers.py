@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.text.digits import parse_port
 from rewinddb.operating_system.keepalive import enable_keepalive
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.operating_system.tls_client import client_context

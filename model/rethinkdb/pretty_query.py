@@ -14,9 +14,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rewinddb.model.pseudo_binary import binary_bytes, encode_base64
 from rewinddb.model.rethinkdb.function_blob import FunctionBlob
 from rewinddb.model.rethinkdb.pretty_layout import COMMA, DOT, NEWLINE, SPACE, Doc, Nest, joined, lay_out
+from rewinddb.model.values.pseudo_binary import binary_bytes, encode_base64
 
 _WIDTH = 80
 _MAX_DEPTH = 15

@@ -13,12 +13,12 @@ from typing import Any, Final, NoReturn
 import msgspec
 import orjson
 
-from rewinddb.model.datum import canonical
-from rewinddb.model.datum_types import Datum
 from rewinddb.model.errors import ReqlQueryLogicError
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
-from rewinddb.model.printing import print_datum
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.model.values.datum import canonical
+from rewinddb.model.values.datum_types import Datum
+from rewinddb.model.values.printing import print_datum
 
 MAX_DEPTH: Final = 1000  # less than orjson's own limit
 _SPACE: Final = re.compile(r"[ \n\r\t]*")

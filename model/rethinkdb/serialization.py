@@ -21,9 +21,9 @@ import math
 import struct
 from typing import Any
 
-from rewinddb.model.datum import number
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.pseudo_binary import binary_bytes, make_binary
+from rewinddb.model.values.datum import number
+from rewinddb.model.values.pseudo_binary import binary_bytes, make_binary
 
 MAX_DATUM_DEPTH = 100
 _MAX_INTEGER = 2**53

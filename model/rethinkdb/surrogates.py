@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 MAX_LISTED_KEYS: Final = 10
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")

@@ -2,16 +2,16 @@
 
     A (item, 00)* | B f or t | N 16 hex digits that sort, #, the number | PBINARY: bytes | PTIME: a number | S UTF-8
 
-They sort as the keys of `model/keys` do.
+They sort as the keys of `model/values/keys` do.
 """
 
 from typing import Final
 
 import orjson
 
-from rewinddb.model.datum_types import BINARY, PTYPE_KEY, TIME, Datum
-from rewinddb.model.keys import double_from_key, double_key
-from rewinddb.model.pseudo_binary import binary_bytes
+from rewinddb.model.values.datum_types import BINARY, PTYPE_KEY, TIME, Datum
+from rewinddb.model.values.keys import double_from_key, double_key
+from rewinddb.model.values.pseudo_binary import binary_bytes
 
 START: Final = b""
 END: Final = b"\xff" * 251  # keys have at most 250 bytes

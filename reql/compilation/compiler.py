@@ -13,8 +13,8 @@ from collections.abc import Callable, Sized
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLimitError
+from rewinddb.model.values import datum as d
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.reql.compilation.call_runners import call_runner, has_spread
 from rewinddb.reql.context.env import NO_ENV, Env

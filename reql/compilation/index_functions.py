@@ -26,8 +26,8 @@ from rewinddb.model.index_function import (
     component_terms,
     lists_omitted_rows,
 )
-from rewinddb.model.keys import index_key_bytes
-from rewinddb.model.keys import index_keys as keys_of_value
+from rewinddb.model.values.keys import index_key_bytes
+from rewinddb.model.values.keys import index_keys as keys_of_value
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import StepLimit

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.erasure import ErasedKeys
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_check import RowCheck
 

@@ -11,10 +11,10 @@ from typing import Any, Protocol
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.column_blocks import CachedTable
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.origin import WritingQuery
-from rewinddb.model.receipts import Receipt, RequestKey
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.log.receipts import Receipt, RequestKey
 from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.row_reservations import RowReservations
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from rewinddb.model.catalog import Table
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.responses import DoneCallback
 
 Load = Callable[[DoneCallback], object]

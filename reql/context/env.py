@@ -11,7 +11,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
 from rewinddb.model.errors import Path, ReqlError
-from rewinddb.model.origin import QueryId
+from rewinddb.model.log.origin import QueryId
 from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.context.data import CatalogChange, Claim, Data, Freshness, QueryRows
 from rewinddb.reql.context.disk import Disk
@@ -251,13 +251,13 @@ class Env:
         self._now: float | None = None
         self.feeds: list[Any] = []  # the changefeeds that this query opened
         self.is_atomic = self.is_live = False  # it reads an attempt of an atomic query, or a run of a live query
-        self.checks_text_size = False  # see model/json_size
+        self.checks_text_size = False  # see model/values/json_size
         self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
         self.has_copies = False  # an array was repeated, so static size bounds do not hold
         self.shared_parts: Any = None  # of its changefeeds; see `feeds/sharing`
         self.javascript: ScriptSession | None = None  # once a script has run
         self.may_be_slow_per_row = False  # for a single row
-        self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
+        self.query: Any = None  # for a write, its origin as recorded in the log (`model/log/origin.WritingQuery`)
         self.may_defer_response = False  # waiting for the last commit may be left to the sender of the response
         self.promise: Callable[[DoneCallback], object] | None = None  # what the sender then has to wait for
         self.last_writes: Container[Path] = ()  # of a query with an idempotency key; see `compilation/last_writes`

@@ -6,9 +6,9 @@ A read fails at an erasure, and its client runs it again. A write cannot be repe
 from collections.abc import Callable, Sequence
 from itertools import compress
 
-from rewinddb.model import datum as d
 from rewinddb.model.erasure import ErasedKeys
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.data import RowReader
 
 

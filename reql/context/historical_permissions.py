@@ -19,8 +19,9 @@ import msgspec
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import (
+from rewinddb.model.errors import ReqlPermissionError
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import (
     CreateDatabase,
     CreateTable,
     DropDatabase,
@@ -29,7 +30,6 @@ from rewinddb.model.effect_types import (
     SystemEffect,
     named,
 )
-from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, User, current_grants

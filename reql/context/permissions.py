@@ -8,12 +8,12 @@ cached per catalog revision, which every permission change increments.
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import AlterTable, SystemEffect, named
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.features import HISTORY_PERMISSION
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import AlterTable, SystemEffect, named
 from rewinddb.model.users import HISTORY, USERS, Scope, current_grants
+from rewinddb.model.values import datum as d
 
 ADMIN: Final = "admin"
 SYSTEM_DB: Final = "rethinkdb"

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final, NoReturn, cast
 
 from rewinddb.model.column_blocks import no_cached_table
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.reql.context.commit import JobEffects, RowBatch, WriteDeclined
 from rewinddb.reql.context.data import QueryRows, RowReader, Writer
 from rewinddb.reql.context.trace import Trace

@@ -11,8 +11,8 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import AlterTable, DropDatabase, DropTable, KeepTable, PutSystem
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import AlterTable, DropDatabase, DropTable, KeepTable, PutSystem
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.users import NO_GRANTS, USERS, User
 from rewinddb.reql.context.permissions import ADMIN

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.origin import SERVER_USER
+from rewinddb.model.log.origin import SERVER_USER
 from rewinddb.model.users import Login
 
 ATOM: Final = "atom"

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes
 
 MAX_SHOWN_CHARS: Final = 200
 

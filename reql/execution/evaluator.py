@@ -10,15 +10,15 @@ from typing import Any, Final
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.erasure import erasure_ids
 from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError, RewindError
 from rewinddb.model.exact_bytes import compact_copy
-from rewinddb.model.json_size import CHECK_JSON_SIZE
-from rewinddb.model.origin import ClientQuery, WritingQuery
+from rewinddb.model.log.origin import ClientQuery, WritingQuery
+from rewinddb.model.log.receipts import Receipt, RequestKey, query_digest
 from rewinddb.model.pacing import MaybeYield, never_yield
-from rewinddb.model.receipts import Receipt, RequestKey, query_digest
 from rewinddb.model.succession import replaced_cluster
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import CHECK_JSON_SIZE
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler

@@ -1,4 +1,4 @@
-"""Runs a query with an idempotency key, or answers its repeat from the receipt (`model/receipts`).
+"""Runs a query with an idempotency key, or answers its repeat from the receipt (`model/log/receipts`).
 
 Invariant: each write ends in one of three outcomes. Without a receipt, it was not applied, and may run. With a result,
 it was applied. With a receipt that has none, it was cut off, and never runs again.
@@ -21,7 +21,7 @@ from rewinddb.model.errors import (
     decode_reql_error,
     encode_reql_error,
 )
-from rewinddb.model.receipts import MAX_RESULT_BYTES, Receipt, State, erasure_count, has_erasure_since
+from rewinddb.model.log.receipts import MAX_RESULT_BYTES, Receipt, State, erasure_count, has_erasure_since
 from rewinddb.reql.context.data import Claim
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.held_write import HeldWrite

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.deferred_reads import read_after
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import ATOMIC

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
-from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.scan_pause import give_up, with_pause
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import CHECK_JSON_SIZE
 from rewinddb.reql.context.deferred_reads import read_after
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import MAX_ROW_S, NoFiber

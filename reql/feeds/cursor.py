@@ -11,8 +11,8 @@ and feeds with timers.
 from typing import Any
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
-from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.pacing import MaybeYield
+from rewinddb.model.values.json_size import CHECK_JSON_SIZE
 from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, Pause

@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple, Protocol, cast
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.stretches import StretchList
+from rewinddb.model.log.stretches import StretchList
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import IsBusy

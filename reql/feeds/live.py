@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Protocol
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import ReqlPermissionError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import Permissions
 from rewinddb.reql.context.responses import ATOM_FEED, partial_body

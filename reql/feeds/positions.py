@@ -2,7 +2,7 @@
 
 A position is `<cluster>:<part>,<part>...[s<stretch>]`, with one part for each feed of the query, so that the feeds of a
 union need no common order. A part is `<log index>-<ordinal>[.<copies>]t<table ID>[i<index ID>]`, with all numbers in
-hex. The stretch (`model/stretches`) is that of the highest log index.
+hex. The stretch (`model/log/stretches`) is that of the highest log index.
 """
 
 import re

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable
 from itertools import chain, groupby, zip_longest
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import order
-from rewinddb.model.keys import key_range, primary_key_bytes
+from rewinddb.model.values import order
+from rewinddb.model.values.keys import key_range, primary_key_bytes
 from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.row_feeds import squashed

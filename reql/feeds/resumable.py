@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from math import inf
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.catalog import Table
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import hub_of

@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList, keyed_digest
 from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlQueryLogicError
-from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.provenance import record_of
 from rewinddb.model.users import HISTORY
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.historical_permissions import HistoricalTable, require_readable_at
 from rewinddb.reql.feeds.hub import hub_of

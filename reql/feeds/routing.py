@@ -23,10 +23,10 @@ from collections.abc import Iterable
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
 from rewinddb.model.index_function import NULL_KEY, IndexFunction
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import after_prefix, index_key_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import after_prefix, index_key_bytes
 from rewinddb.reql.compilation.index_functions import row_decoder
 from rewinddb.reql.feeds.channel import FeedChannel
 from rewinddb.reql.feeds.shared_change import SharedChange

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, differing_fields, lazy_row
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, differing_fields, lazy_row
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.responses import ATOM_FEED

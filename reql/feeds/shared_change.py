@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 from rewinddb.reql.feeds.cache_budget import DECODED_ROWS
 
 

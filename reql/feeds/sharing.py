@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, Parameter, RawWithPath

@@ -6,9 +6,9 @@ A feed stream never blocks; an empty chunk means that there are no changes yet. 
 from collections.abc import Callable, Hashable
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED, partial_body

@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from rewinddb.model.effect import Effect, decode_for_tables, row_changes
-from rewinddb.model.effect_types import AlterTable, CreateTable, TableEffect
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.log.effect import Effect, decode_for_tables, row_changes
+from rewinddb.model.log.effect_types import AlterTable, CreateTable, TableEffect
+from rewinddb.model.log.origin import OriginReader
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.positions import refusal
 

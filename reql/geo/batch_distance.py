@@ -8,7 +8,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Final
 
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo

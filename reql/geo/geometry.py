@@ -6,9 +6,9 @@ This module handles only coordinates; their meaning on the sphere is in `shapes`
 from collections.abc import Sequence
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlQueryLogicError
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import NO_ENV, Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.values import datum_of

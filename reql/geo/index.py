@@ -8,9 +8,9 @@ coverings may differ between S2 versions.
 from collections.abc import Iterable
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pacing import MaybeYield
+from rewinddb.model.values import datum as d
 from rewinddb.reql.geo import shapes
 from rewinddb.reql.geo.s2 import s2
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import OTHER_KEY
-from rewinddb.model.key_splits import split_points
+from rewinddb.model.values.key_splits import split_points
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.index_suggestion import IndexSuggestion

@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
+from rewinddb.model.values import datum as d
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import literal
 from rewinddb.reql.syntax.nodes import Parameter

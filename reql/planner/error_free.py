@@ -13,7 +13,7 @@ Routing skips a feed for rows that its filter rejects, and must not hide an erro
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 from rewinddb.reql.planner.conditions import MAX_DEPTH, FieldPath, chained_arguments, plain_arguments
 from rewinddb.reql.planner.key_sets import KeySets
 from rewinddb.reql.runtime.read_paths import is_row

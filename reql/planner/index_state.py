@@ -4,7 +4,7 @@ from itertools import compress
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows

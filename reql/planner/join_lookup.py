@@ -5,7 +5,7 @@ from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import MISSING_KEY, OTHER_KEY
-from rewinddb.model.keys import prefix_range
+from rewinddb.model.values.keys import prefix_range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, components, field_path
 from rewinddb.reql.planner.estimates import is_one_key, row_count

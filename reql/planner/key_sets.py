@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.index_function import MISSING_KEY, NULL_KEY, OTHER_KEY
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
 from rewinddb.reql.planner.conditions import (
     INEQUALITIES,
     AllOf,

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, Protocol
 from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.index_function import Fields
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.traffic import TableCounters
 from rewinddb.reql.planner.conditions import Subject

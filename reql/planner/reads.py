@@ -10,10 +10,10 @@ from contextlib import closing
 from typing import Final
 
 from rewinddb.model.catalog import Index
-from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import key_range
+from rewinddb.model.values.datum_types import MAXVAL, MINVAL
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import key_range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.planner.estimates import MAX_CANDIDATES, Estimates, is_one_key, max_lookups, seeks

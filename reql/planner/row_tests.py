@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.index_function import NULL_KEY, OTHER_KEY, Fields
-from rewinddb.model.keys import index_key_bytes, prefix_range
+from rewinddb.model.values.keys import index_key_bytes, prefix_range
 from rewinddb.reql.compilation.index_functions import compile_function, keys_or_stand_ins, row_decoder, values_in_index
 from rewinddb.reql.planner.conditions import Subject, field_path, has_scalars_only, subject_term
 from rewinddb.reql.planner.key_sets import KeySet, KeySets

@@ -14,8 +14,8 @@ from rewinddb.model.index_function import (
     OMITTED_OTHER,
     OTHER_KEY,
 )
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import prefix_range
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import prefix_range
 from rewinddb.reql.planner.conditions import Subject, components, element_of
 from rewinddb.reql.planner.key_sets import ANY_VALUE, MAX_KEYS, KeySet, KeySets, hull, merged
 from rewinddb.reql.planner.plan import IndexPath, Plan, RowFilter

@@ -14,7 +14,7 @@ from typing import Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import NotLeader
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.advice import MAX_WASTE, suggest_for_scan
 from rewinddb.reql.planner.estimates import MIN_LOOKUPS, Estimates, is_one_key, max_sorted_lookups

@@ -4,7 +4,7 @@ The plans treat an index as one list of all rows, in which a missing or null val
 Each entry ends with the primary key, and so does each order, since a sort is stable.
 
 For `filter({"shop": "a"}).order_by("price").limit(10)`, an entry of the index [shop, price] divides like this, in the
-encoding of `model/keys`:
+encoding of `model/values/keys`:
 
     A  key("a")  key(price)  00  key(id)
     └─ prefix ─┘ └─ parts ─┘     primary key
@@ -17,8 +17,8 @@ from typing import Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.index_function import COMPOUND_ABSENT, COMPOUND_OTHER, MISSING_KEY, NULL_KEY, OTHER_KEY
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import after_prefix, prefix_range
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import after_prefix, prefix_range
 from rewinddb.reql.planner.conditions import Subject, components
 from rewinddb.reql.planner.key_sets import (
     ANY_VALUE,

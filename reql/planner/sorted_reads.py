@@ -22,8 +22,8 @@ from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import MISSING_KEY, NULL_KEY
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import TIME_KEY, after_prefix, key_end
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import TIME_KEY, after_prefix, key_end
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import field_path
 from rewinddb.reql.planner.estimates import Estimates, max_sorted_lookups

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Set
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node, Parameter

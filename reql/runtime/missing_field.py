@@ -7,9 +7,9 @@ never reads it.
 from collections.abc import Sequence
 from typing import Any
 
-from rewinddb.model.datum import loads, print_datum
 from rewinddb.model.errors import Frame, Path, ReqlNonExistenceError
 from rewinddb.model.pacing import MaybeYield, never_yield
+from rewinddb.model.values.datum import loads, print_datum
 
 
 class MissingFieldError(ReqlNonExistenceError):

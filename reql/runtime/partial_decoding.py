@@ -1,7 +1,7 @@
 """Projection pushdown: decodes only the fields of a stored row that a query reads.
 
 `read_paths` determines those fields. A typed decoder skips the others of a small row.
-The fields of a large row, and paths within them, come from `model/lazy_row`.
+The fields of a large row, and paths within them, come from `model/values/lazy_row`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -11,10 +11,10 @@ from typing import Any, Final, TypedDict
 
 import msgspec
 
-from rewinddb.model import datum as d
 from rewinddb.model.index_function import Decode, Fields
-from rewinddb.model.lazy_row import MAX_PATHS, LazyRow, PathTree, lazy_row
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.lazy_row import MAX_PATHS, LazyRow, PathTree, lazy_row
 
 MIN_PARTIAL_ROWS: Final = 48  # planning a partial decoding can cost as much as decoding some rows
 MIN_PARTIAL_BYTES: Final = 32 << 10  # of a chunk with fewer rows

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.index_function import Fields
-from rewinddb.model.lazy_row import (
+from rewinddb.model.values.lazy_row import (
     LENGTH,
     MAX_PATHS,
     FieldPath,

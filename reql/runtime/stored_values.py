@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
-from rewinddb.model.lazy_row import MIN_LAZY_BYTES, LazyRow, lazy_row
 from rewinddb.model.pacing import MaybeYield, never_yield, paced_sort, stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.lazy_row import MIN_LAZY_BYTES, LazyRow, lazy_row
 from rewinddb.reql.context.env import Env, TableSource
 
 

@@ -3,8 +3,8 @@
 from itertools import repeat
 from typing import Any, Final
 
-from rewinddb.model.order import equal, has_native_equality, hashable_key, hashable_keys
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values.order import equal, has_native_equality, hashable_key, hashable_keys
 from rewinddb.reql.context.env import Env
 
 MIN_ITEMS: Final = 8  # a shorter array is searched

@@ -7,10 +7,10 @@ backtrace. The compiler adds the argument's position.
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError, ReqlQueryLogicError
 from rewinddb.model.pacing import MaybeYield, never_yield
-from rewinddb.model.printing import truncate
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.printing import truncate
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import StepLimit
 from rewinddb.reql.runtime.row_code import (

@@ -6,9 +6,9 @@ The limits are query options with RethinkDB's names and defaults (rdb_protocol/b
 from math import inf
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlQueryLogicError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import NO_ENV, Env
 from rewinddb.reql.runtime.values import as_integer, as_number
 from rewinddb.reql.streams.stream_base import Stream

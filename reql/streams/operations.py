@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import Path
 from rewinddb.model.index_function import Fields
-from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, PathTree, path_tree
+from rewinddb.model.values.lazy_row import MAX_PATHS, FieldPath, PathTree, path_tree
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.read_paths import fields_read, paths_read
 from rewinddb.reql.streams.row_steps import RowStep, function_step

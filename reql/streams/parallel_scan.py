@@ -10,7 +10,7 @@ Invariant: the result is identical to that of a serial scan, to the last digit.
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.streams.stream_base import Stream
 

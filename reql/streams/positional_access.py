@@ -5,9 +5,9 @@ Negative positions count from the end, and so require a known length.
 
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlNonExistenceError
-from rewinddb.model.pseudo_binary import binary_bytes, make_binary
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.pseudo_binary import binary_bytes, make_binary
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import SingleSelection
 from rewinddb.reql.runtime.values import DATUM_TYPES, as_integer

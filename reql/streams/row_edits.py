@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 from orjson import Fragment
 
-from rewinddb.model import datum as d
 from rewinddb.model.index_function import Fields
-from rewinddb.model.json_size import check_size
-from rewinddb.model.lazy_row import MAX_PATHS, LazyRow, lazy_row
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import check_size
+from rewinddb.model.values.lazy_row import MAX_PATHS, LazyRow, lazy_row
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.partial_decoding import skips_most
 from rewinddb.reql.runtime.read_paths import NO_FIELDS

@@ -6,10 +6,10 @@ Terms obtain any kind of sequence through `as_stream`.
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.order import hashable_key
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.order import hashable_key
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import Condition, Grouped, Selection, Table, TableSlice
 from rewinddb.reql.runtime.values import DATUM_TYPES, as_datum, check_array_size, wrong_kind

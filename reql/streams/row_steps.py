@@ -6,8 +6,8 @@ A limit can be applied before any such step, and a filter or sort before those t
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
 from rewinddb.model.index_function import Fields
+from rewinddb.model.values import datum as d
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node, Parameter
 from rewinddb.reql.syntax.registry import has_trait

@@ -10,12 +10,12 @@ from itertools import repeat
 from math import inf, prod
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.index_function import Decode, Fields
-from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_TEXT_BYTES
-from rewinddb.model.lazy_row import MIN_LAZY_BYTES
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import CHECK_JSON_SIZE, MAX_TEXT_BYTES
+from rewinddb.model.values.lazy_row import MIN_LAZY_BYTES
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.partial_decoding import (

@@ -11,10 +11,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, from_func_term
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition
+from rewinddb.model.values.pseudo_binary import make_binary
 from rewinddb.reql.syntax.ids import Term
 
 MAX_DEPTH: Final = 18  # the drivers refuse values that are nested more than 20 deep

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
-from rewinddb.model.pseudo_time import from_iso8601
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.pseudo_time import from_iso8601
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING
 

@@ -1,7 +1,7 @@
 """Static upper bound on the size of a row function's JSON output, as a multiple of the row's size.
 
-With a finite bound, values need not be measured before serialization (see `model/json_size`). When in doubt, the bound
-is infinite. A row's text has at least two bytes, so constants count as half their length.
+With a finite bound, values need not be measured before serialization (see `model/values/json_size`). When in doubt, the
+bound is infinite. A row's text has at least two bytes, so constants count as half their length.
 """
 
 from collections.abc import Mapping, Sequence

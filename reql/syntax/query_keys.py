@@ -7,8 +7,8 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.errors import ReqlCompileError
+from rewinddb.model.log.receipts import MAX_KEY_BYTES, RequestKey
 from rewinddb.model.pacing import MaybeYield, never_yield
-from rewinddb.model.receipts import MAX_KEY_BYTES, RequestKey
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import literal
 from rewinddb.reql.syntax.query_tags import OPTION_PATTERN

@@ -7,7 +7,7 @@ import msgspec
 import orjson
 
 from rewinddb.model.errors import BadSetting, ReqlCompileError
-from rewinddb.model.receipts import RequestKey
+from rewinddb.model.log.receipts import RequestKey
 from rewinddb.model.tags import MAX_TAGS, MAX_VALUE_CHARACTERS, NAME, Tags, checked_tags, is_label
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.reql.syntax.ids import Term

@@ -11,11 +11,11 @@ from collections.abc import Callable, Sequence
 from itertools import compress, takewhile
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
 from rewinddb.model.column_blocks import Block, CachedTable, Column, ColumnRequest
 from rewinddb.model.index_function import OTHER_KEY, Fields
-from rewinddb.model.key_splits import Range
-from rewinddb.model.lazy_row import PathTree
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.lazy_row import PathTree
 from rewinddb.reql.planner.conditions import Subject, field_path
 from rewinddb.reql.planner.error_free import RequiredKeys, RowShape
 from rewinddb.reql.planner.row_tests import subject_keys

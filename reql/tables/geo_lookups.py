@@ -8,10 +8,10 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.pacing import MaybeYield
+from rewinddb.model.values import datum as d
 from rewinddb.reql.compilation.index_functions import compile_function, index_values
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes

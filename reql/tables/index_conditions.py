@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from rewinddb.model.catalog import Index
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import key_range
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import key_range
 from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import TableSlice

@@ -12,11 +12,8 @@ from typing import Any, Final
 
 from orjson import Fragment
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.cpu_budget import CpuBudget
-from rewinddb.model.datum_types import TIME
 from rewinddb.model.erasure import ErasedKeys
 from rewinddb.model.errors import (
     ReqlError,
@@ -25,11 +22,14 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     ReqlRuntimeError,
 )
-from rewinddb.model.json_size import MAX_TEXT_BYTES
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, lazy_row
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.datum_types import TIME
+from rewinddb.model.values.json_size import MAX_TEXT_BYTES
+from rewinddb.model.values.keys import primary_key_bytes
+from rewinddb.model.values.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, lazy_row
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.commit import RowBatch, TableDropped
 from rewinddb.reql.context.disk import RowChange

@@ -18,8 +18,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, NoReturn, Protocol
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlRuntimeError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import require_fiber

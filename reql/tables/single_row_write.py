@@ -17,12 +17,12 @@ the cache. In a fiber, it waits for the disk and then takes the fast path again.
 from collections.abc import Callable
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.lazy_row import MIN_LAZY_BYTES
-from rewinddb.model.origin import WritingQuery
-from rewinddb.model.receipts import Receipt, State, erasure_count
+from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.log.receipts import Receipt, State, erasure_count
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
+from rewinddb.model.values.lazy_row import MIN_LAZY_BYTES
 from rewinddb.reql.context.commit import WriteDeclined
 from rewinddb.reql.context.data import Claim
 from rewinddb.reql.context.disk import Load

@@ -12,10 +12,10 @@ from typing import Any, Final
 from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError, transient_failure, wrong_name
-from rewinddb.model.key_splits import Range, split_points, split_range
-from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.succession import replaced_cluster, succession_of
+from rewinddb.model.values.key_splits import Range, split_points, split_range
+from rewinddb.model.values.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB

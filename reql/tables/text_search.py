@@ -8,8 +8,8 @@ Others may contain that too, as in a nested object, so the filter still tests th
 
 from typing import Final
 
-from rewinddb.model import datum as d
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.reql.planner.key_sets import Equalities
 
 MIN_SEARCHED_ROWS: Final = 64  # of a chunk; a shorter scan does not repay the analysis of its filter

@@ -16,9 +16,9 @@ from itertools import repeat
 from operator import itemgetter
 from typing import NamedTuple
 
-from rewinddb.model import datum as d
-from rewinddb.model.json_size import min_json_size
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import min_json_size
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.streams.batches import DEFAULT_BATCH_BYTES
 from rewinddb.reql.streams.operations import Rows

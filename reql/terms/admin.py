@@ -6,8 +6,8 @@ from typing import Any
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.documents import replace
-from rewinddb.model.effect_types import CreateDatabase, CreateTable, DropDatabase, DropTable
 from rewinddb.model.errors import ReqlOpFailedError, wrong_name
+from rewinddb.model.log.effect_types import CreateDatabase, CreateTable, DropDatabase, DropTable
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB, apply_grant, require_config, require_config_of_all

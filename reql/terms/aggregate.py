@@ -8,11 +8,11 @@ from functools import reduce as fold_left
 from operator import add
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlNonExistenceError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
-from rewinddb.model.pseudo_binary import binary_size
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.pseudo_binary import binary_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order
 from rewinddb.reql.runtime.read_paths import NO_FIELDS

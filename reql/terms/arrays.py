@@ -9,10 +9,10 @@ from itertools import compress
 from operator import not_
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env

@@ -6,14 +6,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.catalog import Database
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.pacing import never_yield, paced
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.succession import succession_of
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
-from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError, wrong_name
+from rewinddb.model.log.effect_types import AlterTable
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all

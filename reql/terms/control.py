@@ -9,7 +9,6 @@ where `Node.producer` finds it. The node itself cannot store it, since concurren
 
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import (
     Path,
     ReqlCompileError,
@@ -20,6 +19,7 @@ from rewinddb.model.errors import (
     ReqlUserError,
 )
 from rewinddb.model.pacing import STEP_ITEMS, stepwise
+from rewinddb.model.values import datum as d
 from rewinddb.reql.compilation.call_runners import has_spread
 from rewinddb.reql.compilation.compiler import Compiler, make_func
 from rewinddb.reql.context.env import NO_ENV, Env

@@ -6,11 +6,11 @@ On an index it is a skip scan, which jumps from value to value however many rows
 from contextlib import suppress
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError
-from rewinddb.model.keys import after_prefix, key_end, key_range
 from rewinddb.model.pacing import sort_stepwise, stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.keys import after_prefix, key_end, key_range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import Table, TableSlice
 from rewinddb.reql.runtime.values import as_string, check_array_size

@@ -9,10 +9,10 @@ from itertools import compress
 from operator import add, not_
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.pacing import sort_stepwise, stepwise
-from rewinddb.model.pseudo_binary import binary_size
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.pseudo_binary import binary_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.code_generator import (
     FAILED,

@@ -6,10 +6,10 @@ Unexpected data makes the generated code bail out on that row. An unsupported fo
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model.lazy_row import MAX_PATHS
-from rewinddb.model.order import hashable_key
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.lazy_row import MAX_PATHS
+from rewinddb.model.values.order import hashable_key
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.code_generator import (
     CONDITION_EMITTERS,

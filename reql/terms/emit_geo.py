@@ -6,8 +6,8 @@ Distances are computed for the whole chunk before the loop; those that the batch
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geometry as geo
 from rewinddb.reql.geo import shapes

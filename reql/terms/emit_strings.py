@@ -6,7 +6,7 @@ Row-independent work, such as compiling a regular expression, is done once per c
 from collections.abc import Sequence
 from typing import Any, Final
 
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.code_generator import (
     CONDITION_EMITTERS,

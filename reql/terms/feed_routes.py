@@ -9,10 +9,10 @@ from functools import lru_cache
 from math import prod
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.index_function import MISSING_KEY, NULL_KEY
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import bound_key, key_range, prefix_range
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.key_splits import Range
+from rewinddb.model.values.keys import bound_key, key_range, prefix_range
 from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.hub import hub_of

@@ -6,10 +6,10 @@ The result is that of the `get_field` term, without the cost of a call per row.
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, bind, field_subject, function_subject
 from rewinddb.reql.runtime.missing_field import MissingFieldError

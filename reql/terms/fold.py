@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.values import Func, as_datum, as_func, yielding_rows

@@ -3,9 +3,9 @@
 from contextlib import closing
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.atomic import all_or_abort
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import SingleSelection

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import THE_TERM, ReqlError, wrong_name
 from rewinddb.model.pacing import MaybeYield, never_yield
-from rewinddb.model.pseudo_geometry import validated
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.pseudo_geometry import validated
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo

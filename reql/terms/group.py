@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterator
 from itertools import product
 from typing import Any, Final
 
-from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
-from rewinddb.model.keys import key_end, key_from_bytes
 from rewinddb.model.pacing import MaybeYield, paced, stepwise
+from rewinddb.model.values import order
+from rewinddb.model.values.keys import key_end, key_from_bytes
 from rewinddb.reql.compilation.index_functions import compile_function, index_values, values_in_index
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError

@@ -7,8 +7,8 @@ errors.
 from typing import Any, Final, NoReturn
 from urllib.parse import quote
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlNonExistenceError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.http_interface import HttpCredentials, HttpFailure, HttpRequest, HttpResponse
 from rewinddb.reql.context.permissions import require_connect

@@ -9,8 +9,8 @@ from typing import Any, Final
 import re2
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.rethinkdb.rapidjson import BadJson, parse
+from rewinddb.model.values.pseudo_binary import make_binary
 from rewinddb.reql.context.http_interface import HttpResponse
 
 JSON_TYPES: Final = ("application/json",)

@@ -4,19 +4,19 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NotRequired, TypedDict
 
-from rewinddb.model import datum as d
-from rewinddb.model import pseudo_binary
 from rewinddb.model.catalog import Catalog, Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
 from rewinddb.model.documents import Number
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateIndex, DropIndex, RenameIndex, SetWriteHook
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive, wrong_name
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.features import UNIQUE_INDEXES
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateIndex, DropIndex, RenameIndex, SetWriteHook
 from rewinddb.model.rethinkdb import function_blob, pretty_query
 from rewinddb.model.table_definition import encoded_function, lifted_warnings
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import pseudo_binary
 from rewinddb.reql.compilation.index_functions import compile_function
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config

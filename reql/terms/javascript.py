@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlInternalError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env, ScriptSession
 from rewinddb.reql.runtime.values import BatchedFunc, as_datum, as_number, as_string, check_array_size
 from rewinddb.reql.syntax.ids import Term

@@ -5,12 +5,12 @@ from functools import partial
 from itertools import chain, islice, product
 from typing import Any, Final
 
-from rewinddb.model import order
-from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
-from rewinddb.model.lazy_row import Members, decode_field, decode_members, merged_texts, split_rows
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import order
+from rewinddb.model.values.datum import dumps, expect, loads, merge, merge_plain
+from rewinddb.model.values.lazy_row import Members, decode_field, decode_members, merged_texts, split_rows
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.estimates import row_count

@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.table_definition import MAX_SHARDS
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import as_datum, as_integer, as_number, as_string
 from rewinddb.reql.syntax.registry import fail

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlResourceLimitError
 from rewinddb.model.exact_bytes import compact_copy
-from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import CHECK_JSON_SIZE
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.query_stats import rows_in

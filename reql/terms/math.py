@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import reduce as fold_left
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
-from rewinddb.model import pseudo_time as times
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
-from rewinddb.model.json_size import check_size
 from rewinddb.model.pacing import MaybeYield, stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values import pseudo_time as times
+from rewinddb.model.values.json_size import check_size
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import DATUM_TYPES, as_bool, as_datum, as_integer, as_number, check_array_size

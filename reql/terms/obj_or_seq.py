@@ -22,7 +22,6 @@ from functools import partial
 from math import inf
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import (
     THE_TERM,
     Path,
@@ -32,9 +31,10 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
 )
 from rewinddb.model.index_function import Fields
-from rewinddb.model.json_size import MAX_TEXT_BYTES
-from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, Test, path_tree
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import MAX_TEXT_BYTES
+from rewinddb.model.values.lazy_row import MAX_PATHS, FieldPath, LazyRow, Test, path_tree
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read

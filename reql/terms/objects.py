@@ -6,10 +6,10 @@ Input objects are never modified.
 from collections.abc import Callable
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlNonExistenceError, ReqlQueryLogicError
-from rewinddb.model.lazy_row import path_tree
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.lazy_row import path_tree
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError

@@ -7,10 +7,10 @@ terms do not need. With it, rows come in index order, and further fields only br
 from collections.abc import Callable
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
-from rewinddb.model.keys import key_end, key_from_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_end, key_from_bytes
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order, Plan

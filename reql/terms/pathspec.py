@@ -7,9 +7,9 @@ field. Specs apply to each element of a nested array, but not of the outermost v
 from collections.abc import Callable
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
 from rewinddb.model.pacing import STEP_ITEMS, MaybeYield, never_yield, stepwise
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 
 PathSpec = str | list[Any] | dict[str, Any]

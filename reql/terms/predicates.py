@@ -8,11 +8,11 @@ from itertools import compress, repeat
 from operator import contains
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.pacing import MaybeYield, stepwise
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_condition, presence_condition
 from rewinddb.reql.planner.key_sets import KeySets, Operands, flat_key_sets, key_sets

@@ -4,9 +4,9 @@ import sys
 from itertools import chain
 from typing import Any
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path
-from rewinddb.model.name_uuid import uuid_of
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.name_uuid import uuid_of
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import Selection

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.pacing import stepwise
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.cursor import wait_for_changes
 from rewinddb.reql.runtime.read_paths import fields_read

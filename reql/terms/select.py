@@ -5,7 +5,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import (
     THE_TERM,
     Path,
@@ -14,10 +13,11 @@ from rewinddb.model.errors import (
     transient_failure,
     wrong_name,
 )
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.lazy_row import Test
 from rewinddb.model.pacing import stepwise
 from rewinddb.model.users import SYSTEM_DB_UUID
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
+from rewinddb.model.values.lazy_row import Test
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env

@@ -5,10 +5,10 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlError
 from rewinddb.model.index_function import Fields
-from rewinddb.model.lazy_row import FieldPath
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.lazy_row import FieldPath
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.error_free import RequiredKeys

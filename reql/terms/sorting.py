@@ -8,9 +8,9 @@ from collections.abc import Callable
 from functools import cmp_to_key
 from typing import Any, NamedTuple
 
-from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
 from rewinddb.model.pacing import MaybeYield, sort_stepwise, stepwise
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Func
 from rewinddb.reql.streams.operations import Rows

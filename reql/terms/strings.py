@@ -7,11 +7,11 @@ import re
 import unicodedata
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, ReqlNonExistenceError
-from rewinddb.model.json_size import check_size
 from rewinddb.model.pacing import MaybeYield, paced, stepwise
 from rewinddb.model.rethinkdb import rapidjson
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.json_size import check_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import as_datum, as_integer, as_string, check_array_size, wrong_type
 from rewinddb.reql.syntax.ids import Term

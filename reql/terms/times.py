@@ -1,11 +1,11 @@
-"""Date and time terms (terms/time.cc). The calendar arithmetic is in `model.pseudo_time`."""
+"""Date and time terms (terms/time.cc). The calendar arithmetic is in `model.values.pseudo_time`."""
 
 from typing import Any
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
-from rewinddb.model import pseudo_time as times
 from rewinddb.model.errors import THE_TERM, ReqlQueryLogicError
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values import pseudo_time as times
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import as_datum, as_integer, as_number, as_string, datum_of, wrong_type
 from rewinddb.reql.syntax.ids import Term

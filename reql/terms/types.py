@@ -4,14 +4,13 @@ import re
 from dataclasses import replace
 from typing import Any, Final, NotRequired, TypedDict
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pacing import paced
-from rewinddb.model.pseudo_binary import binary_bytes, binary_size, make_binary
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, GapPeriod, TableDefinition, dumped_fields
-from rewinddb.model.utf8 import decode_utf8
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.pseudo_binary import binary_bytes, binary_size, make_binary
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import Db, Grouped, Selection, SingleSelection, Table, TableSlice, Value
 from rewinddb.reql.runtime.values import Func, as_datum, as_string, check_array_size
@@ -29,6 +28,7 @@ from rewinddb.reql.syntax.traits import (
     SERIALIZES,
     TAKES_GROUPED_DATA,
 )
+from rewinddb.reql.syntax.utf8 import decode_utf8
 from rewinddb.reql.terms.javascript import JavascriptFunc
 
 DATUM_TYPE_NAMES: Final = frozenset(

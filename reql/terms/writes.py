@@ -4,7 +4,6 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import (
     THE_TERM,
     Path,
@@ -14,7 +13,8 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
     ReqlRuntimeError,
 )
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import abort_if_atomic, all_or_abort
 from rewinddb.reql.context.env import Env

@@ -22,10 +22,10 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
-from rewinddb.model.escaping import escape_line
-from rewinddb.model.formatting import format_time, plural
-from rewinddb.model.origin import QueryId
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import QueryId
+from rewinddb.model.text.escaping import escape_line
+from rewinddb.model.text.formatting import format_time, plural
 from rewinddb.server.alerts import DESTRUCTIVE_QUERY
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert
 from rewinddb.server.alerts.routine import MAX_SHAPES, SHAPES, ShapeHistory

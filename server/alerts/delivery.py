@@ -15,9 +15,9 @@ from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.escaping import escape_line
-from rewinddb.model.text_files import read_text
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.escaping import escape_line
+from rewinddb.model.text.text_files import read_text
+from rewinddb.model.text.user_paths import expand_home
 from rewinddb.operating_system.tls_client import client_context
 from rewinddb.reql.context.http_interface import HttpFailure, HttpRequest
 from rewinddb.server.alerts import ALERT_TEST, messages

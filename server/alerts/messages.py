@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from rewinddb.model.escaping import escape_line
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.escaping import escape_line
+from rewinddb.model.text.formatting import format_time
 from rewinddb.server.alerts import DESTRUCTIVE_QUERY
 from rewinddb.server.alerts.splitting import length_of, split_text
 

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.alerts.documents import ALERTS, Alert
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.documents import SystemDocuments

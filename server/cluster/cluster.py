@@ -17,9 +17,9 @@ from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.tracker import Flow
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import SystemEffect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import SystemEffect
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder

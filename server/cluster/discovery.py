@@ -22,7 +22,7 @@ from rewinddb.consensus.link_protocol import encode_refusal
 from rewinddb.consensus.messages import ConfState
 from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.text_files import read_text
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.discovery_client import REQUEST_ERRORS, RESPONSE_TIMEOUT_S, DiscoveryClient

@@ -16,7 +16,7 @@ from rewinddb.consensus.messages import (
     MemberChange,
     encode_conf_change,
 )
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.cluster.discovery import founding_proposal
 from rewinddb.server.cluster.members import Member
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory

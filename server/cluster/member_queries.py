@@ -5,8 +5,8 @@ from typing import Any
 
 import orjson
 
-from rewinddb.model import datum as d
 from rewinddb.model.documents import Row
+from rewinddb.model.values import datum as d
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.server.cluster.members import MEMBERS
 

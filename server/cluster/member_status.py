@@ -10,12 +10,12 @@ from typing import Final
 import msgspec
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.log_clock import nearest_offset
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.cluster.link_delays import LinkDelays, Probe, RoundTrips
 from rewinddb.server.cluster.progress import Progress
 from rewinddb.server.data.disk_usage import DiskUsage
+from rewinddb.server.host.log_clock import nearest_offset
 
 STATUS_TTL_S: Final = 5.0
 

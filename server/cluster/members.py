@@ -17,9 +17,9 @@ from typing import Any, Final
 from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
 from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.digits import parse_port
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import DeleteSystem, PutSystem
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import DeleteSystem, PutSystem
+from rewinddb.model.text.digits import parse_port
 from rewinddb.server.system_tables.server_info import SERVERS
 
 MEMBERS: Final = "members"

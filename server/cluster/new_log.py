@@ -10,9 +10,9 @@ from typing import Final
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, encode
-from rewinddb.model.effect_types import DeleteSystem, PutSystem
 from rewinddb.model.kept_tables import release_effects
+from rewinddb.model.log.effect import Effect, encode
+from rewinddb.model.log.effect_types import DeleteSystem, PutSystem
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.cluster.members import delete_foreign_members

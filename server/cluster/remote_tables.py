@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlRuntimeError
+from rewinddb.model.values import datum as d
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.forward_protocol import LinkLost
 from rewinddb.reql.context.permissions import ADMIN

@@ -22,9 +22,9 @@ from typing import Any, Final, NamedTuple
 
 from twisted.internet.task import deferLater
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
-from rewinddb.model.effect_types import RawEffect, SystemEffect
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.log.effect_types import RawEffect, SystemEffect
 from rewinddb.server.data.leadership import not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, ReplicatedLog
 

@@ -12,9 +12,9 @@ from typing import Any, Final, NoReturn
 from weakref import proxy
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, RowBatch
 from rewinddb.reql.context.data import Holder

@@ -23,11 +23,11 @@ from copy import copy
 from dataclasses import KW_ONLY, dataclass
 from typing import Protocol
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, written_tables
-from rewinddb.model.effect_types import DeleteRow, PutRows, RowEffect
 from rewinddb.model.erasure import keys_erased_since
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.origin import ClientQuery, WritingQuery
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, written_tables
+from rewinddb.model.log.effect_types import DeleteRow, PutRows, RowEffect
+from rewinddb.model.log.origin import ClientQuery, WritingQuery
 from rewinddb.reql.context.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_check import Refusals, RowCheck
@@ -231,7 +231,7 @@ class GatedBatch(RowBatch):
         ]
 
     def put_packed(self, packed: bytes, keys: list[bytes], rows: list[bytes]) -> None:
-        """Like `put_all`, for rows that are also given in the form of `model/packed_rows`. Use `commit_later`."""
+        """Like `put_all`, for rows that are also given in the form of `model/log/packed_rows`. Use `commit_later`."""
         assert not self.effects
         if self._check is not None:
             _check_together(self._check, dict(zip(keys, rows, strict=True)))

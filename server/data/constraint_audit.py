@@ -12,13 +12,13 @@ from typing import Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import all_constraints, constrained_tables, indexes_by_id, schema_of
 from rewinddb.model.documents import Collection, Document
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.expected_constraints import catch_up_effects, tables_with_losses
 from rewinddb.model.issue import Issue
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.model.pacing import paced
-from rewinddb.model.row_schema import compile_schema
+from rewinddb.model.schemas.row_schema import compile_schema
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.schemas import find_mismatches

@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from rewinddb.model.effect import Effect, row_changes
+from rewinddb.model.log.effect import Effect, row_changes
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, RowCheck
 from rewinddb.server.data.attempt import Attempt
 

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.idle_cursors import IDLE_CURSORS
 from rewinddb.server.data.disk_space import Space

@@ -9,7 +9,7 @@ from typing import Final
 
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.errors import FolderGone, RewindError
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.wal.deleted_segments import deleted_segments, remove_before_gap

@@ -18,9 +18,9 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog, KeptTable, Table
 from rewinddb.model.documents import Collection, Document, Row, replace
-from rewinddb.model.effect import DELETE_ROW, Effect
-from rewinddb.model.effect_types import DropDatabase, DropTable, KeepTable, RawEffect
-from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
+from rewinddb.model.log.effect import DELETE_ROW, Effect
+from rewinddb.model.log.effect_types import DropDatabase, DropTable, KeepTable, RawEffect
+from rewinddb.model.log.origin import ClientQuery, QueryId, WritingQuery
 from rewinddb.model.provenance import record_of
 from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.protected_history import PROTECTIONS, RunningWrites

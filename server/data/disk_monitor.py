@@ -19,8 +19,8 @@ from rewinddb.consensus.flush_policy import DEFAULT_FLUSH_BYTES
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
-from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
+from rewinddb.model.text.formatting import format_size
 from rewinddb.server.data.admission import Shortage, WriteAdmission
 from rewinddb.server.data.disk_space import Disk, Space, lacks_inodes, measure
 from rewinddb.server.host.data_directory import DataDirectory

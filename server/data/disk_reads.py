@@ -16,11 +16,11 @@ from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.ports import StateMachine
 from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import decode_stored, row_changes
-from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.errors import Corrupt, Overloaded
-from rewinddb.model.keys import prefix_range
+from rewinddb.model.log.effect import decode_stored, row_changes
+from rewinddb.model.log.effect_types import SingleRowEffect
 from rewinddb.model.scan_pause import LongScan, give_up, with_pause
+from rewinddb.model.values.keys import prefix_range
 from rewinddb.reql.context.disk import Load, RowChange, ScanChunk
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.unique import EnforcedIndexes

@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.data.scratch_files import SCRATCH_DIR, scratch_bytes

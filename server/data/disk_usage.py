@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.text.formatting import format_size, plural
 
 
 class KeptRows(msgspec.Struct, frozen=True):

@@ -15,8 +15,8 @@ from rewinddb.model.constraints import all_constraints, constraints_of, indexes_
 from rewinddb.model.cpu_budget import CpuBudget
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
-from rewinddb.model.origin import EXPIRY_USER, WritingQuery
+from rewinddb.model.log.origin import EXPIRY_USER, WritingQuery
+from rewinddb.model.values.keys import TIME_KEY, after_prefix, double_key
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.commit import RowBatch, TableDropped

@@ -6,9 +6,9 @@ field mean "never" on purpose, and so does an `r.error` in the index function.
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.constraints import EXPIRY, constraints_of, indexes_by_id
-from rewinddb.model.datum_types import TIME, is_ptype, type_name
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlUserError
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.values.datum_types import TIME, is_ptype, type_name
 from rewinddb.reql.compilation.index_functions import compile_function, index_function
 from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
 from rewinddb.reql.runtime.values import begin_row

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import NotLeader
-from rewinddb.model.row_schema import RowSchema
+from rewinddb.model.schemas.row_schema import RowSchema
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.write_batch import WriteBatch
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog, KeptTable
 from rewinddb.model.documents import Collection, Document
-from rewinddb.model.effect import Effect
+from rewinddb.model.log.effect import Effect
 
 PROTECTION_MS: Final = 86_400_000
 MINUTE_MS: Final = 60_000

@@ -10,8 +10,8 @@ from math import inf
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import (
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import (
     DropDatabase,
     PutRows,
     RenameDatabase,

@@ -9,7 +9,7 @@ from itertools import batched
 from typing import Final
 
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.receipts import EXPIRY_BYTES, ReceiptChange, decode_receipt, encode_receipt, is_erased
+from rewinddb.model.log.receipts import EXPIRY_BYTES, ReceiptChange, decode_receipt, encode_receipt, is_erased
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask

@@ -1,4 +1,4 @@
-"""Makes sure that a query with an idempotency key runs once, on the leader. `model/receipts` has the stored form.
+"""Makes sure that a query with an idempotency key runs once, on the leader. `model/log/receipts` has the stored form.
 
 Invariant: from before its first write until its last entry is applied, a query *claims* its key. A second attempt waits
 for that claim, and then finds the receipt in the store, or finds nothing and runs.
@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from rewinddb.model.erasure import erasure_ids
 from rewinddb.model.errors import Cause, ErrorCode, ReqlOpIndeterminateError, ReqlQueryLogicError
 from rewinddb.model.features import IDEMPOTENCY_KEYS
-from rewinddb.model.origin import QueryId
-from rewinddb.model.receipts import (
+from rewinddb.model.log.origin import QueryId
+from rewinddb.model.log.receipts import (
     EXPIRY_BYTES,
     LIFETIME_S,
     Receipt,

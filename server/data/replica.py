@@ -17,15 +17,15 @@ from typing import Any, Final
 from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
-from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader
-from rewinddb.model.origin import UNKNOWN_MARK, ClientQuery, OriginMarks, OriginReader, WritingQuery, catalog_mark
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
+from rewinddb.model.log.effect_types import RawEffect, SingleRowEffect, TableEffect
+from rewinddb.model.log.origin import UNKNOWN_MARK, ClientQuery, OriginMarks, OriginReader, WritingQuery, catalog_mark
+from rewinddb.model.log.receipts import ReceiptChange
+from rewinddb.model.log.uncommitted import UncommittedEntries
 from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.model.provenance import with_provenance_effects
-from rewinddb.model.receipts import ReceiptChange
 from rewinddb.model.table_definition import lifted_warnings
-from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
 from rewinddb.reql.context.data import CatalogChange, RetainedLog, WritableData
 from rewinddb.reql.context.historical_permissions import with_permission_effects

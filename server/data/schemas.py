@@ -10,13 +10,13 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.constraints import SCHEMA, schema_effects
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.row_schema import RowSchema, compile_schema
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import AlterTable
+from rewinddb.model.schemas.row_schema import RowSchema, compile_schema
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
 from rewinddb.reql.context.table_scan import scan_table

@@ -17,11 +17,11 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
-from rewinddb.model.effect import Effect, written_tables
 from rewinddb.model.errors import NotLeader, ReqlError, transient_failure
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.index_function import IndexFunction
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import Effect, written_tables
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.atomic import AtomicAbort

@@ -13,10 +13,10 @@ from typing import Final
 
 from rewinddb.model.catalog import Table
 from rewinddb.model.constraints import UNIQUE, constraints_of, indexes_by_id
-from rewinddb.model.effect import Effect, row_changes, written_tables
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.keys import after_prefix
+from rewinddb.model.log.effect import Effect, row_changes, written_tables
 from rewinddb.model.scan_pause import keep_going, with_pause
+from rewinddb.model.values.keys import after_prefix
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.reql.context.waiting import pause

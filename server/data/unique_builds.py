@@ -20,11 +20,11 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import Unique, all_constraints, constraints_of, drop_index_effects, indexes_by_id
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Cause, ReqlOpFailedError
 from rewinddb.model.expected_constraints import Expected, change_effects
-from rewinddb.model.keys import key_end
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.values.keys import key_end
 from rewinddb.reql.context import waiting
 from rewinddb.reql.context.data import RowReader, WritableData
 from rewinddb.reql.context.row_check import shown_key

@@ -10,7 +10,7 @@ from typing import Any, Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.server.data.ports import SnapshotRows
 from rewinddb.server.data.read_only_data import ReadOnlyData

@@ -2,9 +2,9 @@
 
 from typing import Any, Final
 
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import RawEffect
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import RawEffect
+from rewinddb.model.log.origin import WritingQuery
 from rewinddb.reql.context.commit import Subscribe
 from rewinddb.reql.context.responses import DoneCallback
 

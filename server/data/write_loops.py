@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Set
 from dataclasses import dataclass, field
 from typing import Final
 
-from rewinddb.model.origin import QueryId, WritingQuery
+from rewinddb.model.log.origin import QueryId, WritingQuery
 from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.write_runs import MAX_PAUSE_MS, MAX_RUN_MS, PAUSE_MS
 

@@ -19,7 +19,7 @@ Only the leader keeps runs.
 from dataclasses import dataclass, field
 from typing import Final
 
-from rewinddb.model.origin import Connection, QueryId
+from rewinddb.model.log.origin import Connection, QueryId
 
 MIN_QUERY_ROWS: Final = 20
 PAUSE_MS: Final = 5000  # ends a run, unless it has had pauses of a third as long

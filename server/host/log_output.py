@@ -16,9 +16,9 @@ from types import TracebackType
 from typing import Any, Final, TextIO
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.escaping import escape_indented, escape_line
-from rewinddb.model.formatting import format_time
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.escaping import escape_indented, escape_line
+from rewinddb.model.text.formatting import format_time
+from rewinddb.model.text.text_files import read_text
 from rewinddb.server.host import log_writer
 from rewinddb.server.host.log_writer import BackgroundHandler
 

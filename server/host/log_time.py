@@ -1,4 +1,4 @@
-"""Runs the log clock (`model.log_clock`) in a server: feeds it clock readings, persists it and records its steps.
+"""Runs the log clock (`server.host.log_clock`) in a server: feeds it clock readings, persists it and records its steps.
 
 Any timestamp that users may give as a recovery target must come from here, not from the system clock.
 """
@@ -16,15 +16,15 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step_effects
 from rewinddb.model.clocks import WallSeconds
-from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
-from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump, nearest_offset
+from rewinddb.model.log.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step_effects
+from rewinddb.model.log.effect import Effect, time_of
+from rewinddb.model.text.formatting import format_time
 from rewinddb.operating_system.os_calls import boot_id, boot_ns, write_atomically
 from rewinddb.server.host.background_task import BackgroundTask
+from rewinddb.server.host.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump, nearest_offset
 
 log = logging.getLogger("rewinddb.server")
 

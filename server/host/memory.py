@@ -22,7 +22,7 @@ from typing import Final
 import psutil
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.control_groups import cgroup_directories
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.operating_system.paths import exists

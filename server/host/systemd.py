@@ -8,7 +8,7 @@ import os
 import socket
 from typing import Final
 
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.text.escaping import escape_line
 from rewinddb.server.host.start_notice import when_started
 
 log = logging.getLogger("rewinddb.server")

@@ -16,8 +16,8 @@ import msgspec
 from rewinddb.consensus.messages import REFILL_CONTEXT, Kind, Message
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.model.errors import Corrupt
-from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, UNREADABLE, Finding
+from rewinddb.model.text.formatting import format_size
 from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.cluster.service import ClusterService
 from rewinddb.server.context import ServerContext

@@ -15,9 +15,9 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, Number, Row, delete_effect, put_effect, to_datum
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.server.jobs.registry import QueueRegistry
 
 log = logging.getLogger("rewinddb.backup")

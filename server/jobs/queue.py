@@ -22,9 +22,9 @@ from twisted.python.failure import Failure
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Collection, Document, Number, Row, is_job, replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.model.job_outcomes import describe_incomplete, is_incomplete
+from rewinddb.model.log.effect import Effect
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
 
 log = logging.getLogger("rewinddb.backup")

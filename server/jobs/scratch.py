@@ -14,7 +14,7 @@ from tempfile import gettempdir
 from typing import Final
 
 from rewinddb.model.errors import NoScratchSpace
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.paths import exists
 from rewinddb.server.data.disk_space import measure, spare_bytes
 from rewinddb.server.data.scratch_files import scratch_bytes

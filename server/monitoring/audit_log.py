@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.catalog_changes import CatalogChange, describe_change
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import Origin, is_catalog_mark, origin_of
+from rewinddb.model.log.catalog_changes import CatalogChange, describe_change
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import Origin, is_catalog_mark, origin_of
+from rewinddb.model.text.formatting import format_time
 
 log = logging.getLogger("rewinddb.server")
 

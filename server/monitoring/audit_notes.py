@@ -14,7 +14,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.origin import SERVER_USER, WritingQuery
+from rewinddb.model.log.origin import SERVER_USER, WritingQuery
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.monitoring.member_rpc import MemberRpc

@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.reql.context.env import Env
 from rewinddb.server.monitoring.calling_query import FindCaller

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple, TypedDict
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.reql.context.env import Env
 from rewinddb.server.host.log_output import message_of

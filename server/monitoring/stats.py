@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final, TypedDict
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Number
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
+from rewinddb.model.values import datum as d
 from rewinddb.proxy.clients import Clients
 from rewinddb.reql.context.env import Env
 from rewinddb.server.data.replica import Replica

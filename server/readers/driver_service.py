@@ -12,8 +12,8 @@ from typing import Any
 
 from rewinddb.conf.settings import Settings
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import DropTable, SystemEffect, named
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import DropTable, SystemEffect, named
 from rewinddb.model.succession import SUCCESSION
 from rewinddb.model.users import USERS
 from rewinddb.operating_system import open_files

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.query_stats import ShapeStats
 from rewinddb.server.system_tables.server_info import ServerInfo
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, RangeSource, StreamConsumer

@@ -9,7 +9,7 @@ from typing import Final
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.proxy.auth import Credential
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.tables.row_writer import stored_text

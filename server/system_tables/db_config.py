@@ -5,9 +5,9 @@ from typing import Any
 
 from rewinddb.model.catalog import Database
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateDatabase, DropDatabase, DropTable, RenameDatabase
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateDatabase, DropDatabase, DropTable, RenameDatabase
 from rewinddb.model.pacing import paced
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all

@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.values import datum as d
 from rewinddb.reql.terms.layouts import NAME, NAME_RULE
 
 UUID_TEXT: Final = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\Z")

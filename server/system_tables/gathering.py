@@ -10,8 +10,8 @@ from functools import partial
 from typing import Any, Protocol
 
 from rewinddb.model.documents import Row
-from rewinddb.model.order import hashable_key
 from rewinddb.model.pacing import paced
+from rewinddb.model.values.order import hashable_key
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.tables.row_writer import WriteStats
 from rewinddb.server.system_tables.server_info import ClusterServer

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, NotRequired, TypedDict
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pacing import paced
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, Target, current_grants
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, GLOBAL, LOCAL, SYSTEM_DB, apply_grant, reject_unexpected_keys
 from rewinddb.server.system_tables import fields

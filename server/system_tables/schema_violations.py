@@ -4,11 +4,11 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.row_schema import compile_schema
+from rewinddb.model.schemas.row_schema import compile_schema
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.table_scan import scan_table
 from rewinddb.server.system_tables.table import SystemTable

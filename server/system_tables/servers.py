@@ -4,10 +4,10 @@ import logging
 from collections.abc import Callable, Iterator
 from typing import Any, Final, TypedDict
 
-from rewinddb.model import datum as d
 from rewinddb.model.documents import Collection, Document, Number, Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import SERVERS, ClusterServer, ServerConfig, ServerInfo, ServerRegistry

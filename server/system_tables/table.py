@@ -13,14 +13,14 @@ from functools import lru_cache
 from typing import Any, Final, cast
 from uuid import UUID, uuid5
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.pacing import paced, paced_sort
 from rewinddb.model.users import SYSTEM_DB_UUID
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.tables.stored_tables import SystemTableRows

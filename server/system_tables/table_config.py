@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, NotRequired, TypedDict
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints
 from rewinddb.model.documents import Row
-from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.pacing import paced
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS, ExpiryConfig
+from rewinddb.model.values import datum as d
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config
 from rewinddb.reql.terms.indexes import WriteHookRow, write_hook_row

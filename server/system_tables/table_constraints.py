@@ -6,7 +6,6 @@ A row has them only while they are in use. A field that is missing or null remov
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.constraints import (
     EXPIRY,
@@ -21,14 +20,15 @@ from rewinddb.model.constraints import (
     schema_of,
 )
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import NOTHING, Expected, change_effects, lost_constraints
 from rewinddb.model.features import ROW_EXPIRY, SCHEMAS, UNIQUE_INDEXES
-from rewinddb.model.formatting import plural
-from rewinddb.model.keys import NUMBER_KEY, STRING_KEY, after_prefix
-from rewinddb.model.row_schema import compile_schema
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.schemas.row_schema import compile_schema
 from rewinddb.model.table_definition import TableDefinition
+from rewinddb.model.text.formatting import plural
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import NUMBER_KEY, STRING_KEY, after_prefix
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.terms.indexes import finish_unique
 from rewinddb.server.system_tables import fields

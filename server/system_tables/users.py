@@ -10,11 +10,11 @@ from typing import Any, Final, TypedDict
 
 from twisted.internet import threads
 
-from rewinddb.model import datum as d
 from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.pacing import paced
 from rewinddb.model.users import USERS, User, with_credential
+from rewinddb.model.values import datum as d
 from rewinddb.proxy.auth import Credential, make_credential
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, reject_unexpected_keys

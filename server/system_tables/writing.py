@@ -9,15 +9,15 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rewinddb.model import datum as d
-from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlRuntimeError
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.log.catalog_changes import CHANGED, CREATED, DROPPED
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.table_definition import lifted_warnings
+from rewinddb.model.values import datum as d
+from rewinddb.model.values import order
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, RowSkipped, Selected, WriteStats, check_row, update_for
 from rewinddb.server.system_tables.table import (

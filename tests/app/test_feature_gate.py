@@ -6,9 +6,9 @@ from rewinddb.app.feature_gate import FeatureGate
 from rewinddb.conf.settings import Features
 from rewinddb.migration.replication.ownership import FINISHED, OWNED, OWNERSHIP, ROLLING_BACK
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.features import IDEMPOTENCY_KEYS, SCHEMAS
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.cluster.members import Member
 
 

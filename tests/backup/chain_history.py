@@ -15,8 +15,8 @@ from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, EntryKind, Snapshot
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.log_tail import Known
 from tests.backup.plain_source import vault_source

@@ -11,8 +11,8 @@ from rewinddb.backup.vaults.format.claims import ClaimName, list_claims, write_c
 from rewinddb.backup.vaults.inheritance import stopped
 from rewinddb.backup.vaults.planning.successors import base_url, cluster_location, read_lineage
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.succession import Ancestry, Handover, Succession
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.scripted_history import ScriptedHistory, put_row
 from tests.backup.vault_kit import OfflineVault
 

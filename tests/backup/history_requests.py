@@ -9,19 +9,19 @@ from typing import Any
 
 import msgspec
 
-from rewinddb.backup.recovery.queries import activity, restore_jobs, row_histories, write_search
-from rewinddb.backup.recovery.queries.diff import DiffPage
-from rewinddb.backup.recovery.queries.undo_targets import UndoFilter
 from rewinddb.backup.recovery.reading.checkpoints import parse_checkpoint_name
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
-from rewinddb.backup.service.time_travel import rebuild_jobs
 from rewinddb.backup.vaults.format.access import VaultRef, parse_access
-from rewinddb.model.clock_steps import parse_steps
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import QueryId
+from rewinddb.history.queries import activity, restore_jobs, row_histories, write_search
+from rewinddb.history.queries.diff import DiffPage
+from rewinddb.history.queries.undo_targets import UndoFilter
+from rewinddb.history.time_travel import rebuild_jobs
+from rewinddb.model.log.clock_steps import parse_steps
+from rewinddb.model.log.origin import QueryId
 from rewinddb.model.selection import parse_name
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.wal.inspection import scan
 

@@ -5,9 +5,9 @@ from rethinkdb.ast import Func, ReQLEncoder
 
 from rewinddb.backup.vaults.format.erasure_list import add_erasures
 from rewinddb.model.documents import put_effect, to_datum
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql import terms as _terms  # noqa: F401
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.checkpoint_reader import CheckpointReader

@@ -12,9 +12,9 @@ from pathlib import Path
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, CaptureRequest, SliceName, encode_segment
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

@@ -28,12 +28,12 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, EntryKind, Snapshot
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, encode
-from rewinddb.model.formatting import format_time
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WritingQuery
-from rewinddb.model.packed_rows import decode_rows, encode_rows, pack_rows
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, encode
+from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.log.packed_rows import decode_rows, encode_rows, pack_rows
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.model.text.formatting import format_time
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.jobs.messages import Event
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects

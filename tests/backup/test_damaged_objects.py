@@ -22,10 +22,10 @@ from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, parse_recovery_target
 from rewinddb.model.documents import put_effect, to_datum
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from tests.backup.chain_history import BASE, ChainHistory
 from tests.backup.random_history import FIELD_B

@@ -22,7 +22,7 @@ from rewinddb.backup.vaults.lifecycle.holds import hold
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.packed_rows import encode_rows
 from tests.backup.vault_kit import OfflineVault
 
 NOW_MS = 1_800_000_000_000

@@ -16,8 +16,8 @@ from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_nam
 from rewinddb.backup.vaults.lifecycle.holds import hold
 from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import PUT_ROW, Kind
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.random_history import CLUSTER, History
 from tests.backup.vault_kit import OfflineVault
 

@@ -9,7 +9,6 @@ import msgspec
 import pytest
 
 from rewinddb.backup import vault_jobs
-from rewinddb.backup.service.erasure.vault_jobs import PurgeVault, StoreErasures, purge_vault, store_erasures
 from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.vault_requests import (
     CaptureImage,
@@ -39,6 +38,7 @@ from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.holds import hold, release
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.lifecycle.tombstones import deleted_images
+from rewinddb.history.erasure.vault_jobs import PurgeVault, StoreErasures, purge_vault, store_erasures
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import RewindError, UnfitArchive
 from tests.backup.images.kit import server  # noqa: F401  (a fixture)

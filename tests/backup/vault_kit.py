@@ -19,8 +19,8 @@ from rewinddb.backup.vaults.format.manifest import (
 from rewinddb.backup.vaults.format.sealing import content_hash
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.model.effect import encode as batch
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.effect import encode as batch
+from rewinddb.model.log.packed_rows import encode_rows
 
 CLUSTER = "c1"
 FOLDERS = ("images", "log", "marks", "holds", "expired", "checks", "writers")

@@ -2,12 +2,12 @@
 
 import pytest
 
-from rewinddb.backup.service.table_successors import access_catalog
 from rewinddb.branches.accounts import Inheritance, ServerAccounts, branch_password
 from rewinddb.branches.initialization import detach_effects, has_passwords, initialize_branch
 from rewinddb.consensus.logstore import LogStore
+from rewinddb.history.table_successors import access_catalog
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind, decode_stored
+from rewinddb.model.log.effect import Kind, decode_stored
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.users import USERS, UserGrants
 from rewinddb.proxy.auth import Credential, make_credential

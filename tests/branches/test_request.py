@@ -8,7 +8,7 @@ from rewinddb.branches.request import parse_request
 from rewinddb.branches.settings import branch_settings
 from rewinddb.conf.settings import Reql, Settings, Writes, load
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.proxy.auth import Credential, make_credential
 
 NOW_MS = 1_000_000_000

@@ -32,7 +32,7 @@ from rewinddb.dump.dump import DumpSummary, remove_line_breaks
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.restore_archive import RestoreSummary
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 from rewinddb.operating_system.control_groups import core_count
 
 

@@ -16,7 +16,7 @@ from rewinddb.cli.local_times import translate_time
 from rewinddb.cli.output import Output, format_table
 from rewinddb.cli.time_text import localize_times
 from rewinddb.cli.version_listing import format_history
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 ZONES = st.sampled_from(sorted(zoneinfo.available_timezones()))
 NOON = "2027-01-04T12:00:00.123Z"

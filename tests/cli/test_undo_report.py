@@ -4,13 +4,13 @@ import re
 
 import pytest
 
-from rewinddb.backup.service.undo.request import UndoJob
-from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample
 from rewinddb.cli.undo_report import format_undo
-from rewinddb.model import datum as d
+from rewinddb.history.rules.undo_rules import FieldConflict, RowHistory
+from rewinddb.history.undo.request import UndoJob
+from rewinddb.history.undo.totals import UndoTotals, conflict_sample
 from rewinddb.model.documents import to_datum
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.undo_rules import FieldConflict, RowHistory
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.jobs.documents import Timestamp
 
 QUERY = {

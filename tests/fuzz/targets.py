@@ -180,8 +180,8 @@ def function_blob(directory):
 
 @target
 def log_payload(directory):
-    from rewinddb.model import effect
-    from rewinddb.model.packed_rows import decode_rows, encode_rows, pack_rows
+    from rewinddb.model.log import effect
+    from rewinddb.model.log.packed_rows import decode_rows, encode_rows, pack_rows
 
     batches = [
         [(effect.PUT_ROW, 1, b"Sa\0", dumps(ROW)), (effect.DELETE_ROW, 1, b"Sb\0")],
@@ -342,7 +342,7 @@ def reql_json(directory):
 
 @target
 def reql_strings(directory):
-    from rewinddb.model import iso8601
+    from rewinddb.model.values import iso8601
     from rewinddb.reql.feeds.positions import parse_position
 
     parsers = on_text(iso8601.parse, parse_position)
@@ -352,7 +352,7 @@ def reql_strings(directory):
 
 @target
 def row_keys(directory):
-    from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+    from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 
     time = {"$reql_type$": "TIME", "epoch_time": 1, "timezone": "+00:00"}
     keys = ["é\1", -1.5, True, [1, ["a", False], time], {"$reql_type$": "BINARY", "data": "AAE="}]
@@ -407,7 +407,7 @@ def arguments(directory):
     from rewinddb.branches.prepare.statements import plan_steps, read_statements
     from rewinddb.migration.replication.worker.address import parse_address
     from rewinddb.migration.upstream.servers import parse_servers
-    from rewinddb.model.origin import QueryId
+    from rewinddb.model.log.origin import QueryId
     from rewinddb.model.selection import Renames, parse_name
     from rewinddb.server.cluster.join_protocol import Invitation, decode_token, encode_token
 

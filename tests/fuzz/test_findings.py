@@ -15,13 +15,13 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.conf.settings import load
 from rewinddb.dump.formats.json_splitter import JsonRowSplitter
 from rewinddb.dump.formats.tar_reader import TarReader
-from rewinddb.model import effect
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlQueryLogicError, ReqlUserError, UnfitArchive
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.log import effect
 from rewinddb.model.rethinkdb.function_blob import FunctionBlob
 from rewinddb.model.rethinkdb.pretty_query import function_text
 from rewinddb.model.rethinkdb.protobuf_terms import read_term
 from rewinddb.model.rethinkdb.serialization import string_bytes
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.proxy.frames import error_frame
 from rewinddb.reql.context.http_interface import HttpResponse
 from rewinddb.reql.syntax.ids import Term

@@ -4,10 +4,10 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from rewinddb.model.datum import canonical, number
-from rewinddb.model.datum_types import MAXVAL, MINVAL
-from rewinddb.model.pseudo_binary import make_binary
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.datum import canonical, number
+from rewinddb.model.values.datum_types import MAXVAL, MINVAL
+from rewinddb.model.values.pseudo_binary import make_binary
+from rewinddb.model.values.pseudo_time import make_time
 
 numbers = st.one_of(
     st.integers(-(2**60), 2**60), st.floats(allow_nan=False, allow_infinity=False), st.sampled_from([0, -0.0, 1, 1.5])

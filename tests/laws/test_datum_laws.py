@@ -8,7 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.datum import (
+from rewinddb.model.errors import ReqlError
+from rewinddb.model.rethinkdb.grisu import digits_of
+from rewinddb.model.values.datum import (
     canonical,
     drop_literals,
     dumps,
@@ -21,9 +23,7 @@ from rewinddb.model.datum import (
     parse_json,
     print_datum,
 )
-from rewinddb.model.errors import ReqlError
-from rewinddb.model.order import equal
-from rewinddb.model.rethinkdb.grisu import digits_of
+from rewinddb.model.values.order import equal
 from tests.laws.data import data, numbers
 
 

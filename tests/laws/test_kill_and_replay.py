@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.log.effect import Effect, Kind, encode
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.memory_engine import MemoryEngine

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.keys import (
+from rewinddb.model.values.keys import (
     after_prefix,
     bound_key,
     index_key_bytes,
@@ -13,7 +13,7 @@ from rewinddb.model.keys import (
     key_range,
     prefix_range,
 )
-from rewinddb.model.order import compare, equal, hashable_key, sort_key, sort_keys
+from rewinddb.model.values.order import compare, equal, hashable_key, sort_key, sort_keys
 from tests.laws.data import bounds, data, keys, numbers, strings
 
 

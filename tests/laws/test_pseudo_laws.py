@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model import pseudo_time
-from rewinddb.model.datum import checked_object
-from rewinddb.model.pseudo_binary import binary_bytes, encode_base64, make_binary
+from rewinddb.model.values import pseudo_time
+from rewinddb.model.values.datum import checked_object
+from rewinddb.model.values.pseudo_binary import binary_bytes, encode_base64, make_binary
 
 offsets = st.integers(-12 * 60, 14 * 60).map(
     lambda minutes: f"{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"

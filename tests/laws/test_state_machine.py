@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import (
+from rewinddb.model.log.effect import (
     PUT_ROWS,
     Batch,
     Effect,
@@ -21,7 +21,7 @@ from rewinddb.model.effect import (
     packed_contents,
     with_rows,
 )
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

@@ -9,7 +9,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from rewinddb.model.keys import after_prefix
+from rewinddb.model.values.keys import after_prefix
 from rewinddb.storage import rocks, rocks_views
 from rewinddb.storage.engine import Reader, View, WriteSet, scan
 from rewinddb.storage.rocks import RocksEngine, RocksReader

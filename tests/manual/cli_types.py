@@ -7,16 +7,9 @@ import keyword
 
 from msgspec import inspect
 
-from rewinddb.backup.recovery.queries.diff import DiffReport
-from rewinddb.backup.recovery.queries.restore_jobs import DocumentHistory
-from rewinddb.backup.recovery.queries.write_search import WritesReport
 from rewinddb.backup.service.documents import BackupJob, ScheduleDocument, TaskJob, VaultDocument
-from rewinddb.backup.service.erasure.request import ErasureJob
-from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.scheduler import ScheduleStatus
 from rewinddb.backup.service.succession.request import RoleChange
-from rewinddb.backup.service.undo.conflict_files import ConflictPage
-from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.service.vault_inventory import VaultStatus
 from rewinddb.backup.vault_requests import (
     ConsolidationReport,
@@ -28,6 +21,13 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.branches.diff.report import BranchDiff
 from rewinddb.branches.table import BranchRow
+from rewinddb.history.erasure.request import ErasureJob
+from rewinddb.history.queries.diff import DiffReport
+from rewinddb.history.queries.restore_jobs import DocumentHistory
+from rewinddb.history.queries.write_search import WritesReport
+from rewinddb.history.restore.request import RestoreJob
+from rewinddb.history.undo.conflict_files import ConflictPage
+from rewinddb.history.undo.request import UndoJob
 from rewinddb.migration.cutover.steps import CutoverJob
 from rewinddb.migration.replication.documents import SourceDocument
 from rewinddb.migration.replication.status import SourceStatus

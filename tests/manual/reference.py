@@ -50,7 +50,7 @@ def sources_with(text):
     """Yields the module name and syntax tree of each server source file that contains the text."""
     for path in sorted(
         path
-        for name in ("app", "migration", "branches", "backup", "server", "proxy")
+        for name in ("app", "migration", "branches", "history", "backup", "server", "proxy")
         for path in (ROOT / name).rglob("*.py")
     ):
         source = path.read_text(encoding="utf-8")

@@ -3,10 +3,10 @@
 import json
 from random import Random
 
-from rewinddb.model.datum import dumps
-from rewinddb.model.lazy_row import MIN_LAZY_BYTES
-from rewinddb.model.pseudo_binary import make_binary
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.datum import dumps
+from rewinddb.model.values.lazy_row import MIN_LAZY_BYTES
+from rewinddb.model.values.pseudo_binary import make_binary
+from rewinddb.model.values.pseudo_time import make_time
 
 NAMES = ["a", "b", "n", "z", "", "$a", "é", "\uffff", "🙂", 'x"y', "a\\", '","n":', "}", "\n", "\x7f", "\u2028"]
 SCALARS = [None, True, False, 0, 1, -0.0, 2.5, 1e-7, 1e300, 2**53, *NAMES, '\\"', '{"n":[', "]},", "\\u0022", "\x01"]

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 import pytest
 
-from rewinddb.model.datum import dumps
-from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.log.effect import PUT_ROW, encode
+from rewinddb.model.values.datum import dumps
 from rewinddb.reql.tables.row_writer import stored_text
 
 HEAD_BYTES = 64  # of a bytes object, including allocator rounding

@@ -1,6 +1,6 @@
 """What the catalog records about tables."""
 
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.provenance import MAX_DROPPED_RECORDS, TABLE_RECORDS, forget_keys_effects
 from tests.provenance_kit import Tables
 

@@ -4,9 +4,9 @@ from itertools import product
 
 import pytest
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.row_conditions import Condition, Owners, Ownership, RowMatcher, choose_readings, parse_conditions
+from rewinddb.model.values import datum as d
 
 
 @pytest.mark.parametrize(

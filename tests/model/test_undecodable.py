@@ -8,9 +8,9 @@ from rewinddb.backup.vaults.format.manifest import ImageBlock, decode
 from rewinddb.consensus.link_protocol import LinkBroken
 from rewinddb.consensus.messages import BadMessage, Snapshot, decode_conf_change, decode_message
 from rewinddb.consensus.snapshot_transfer import decode_transfer_message
-from rewinddb.model.effect import decode as decode_batch
-from rewinddb.model.effect import time_of
 from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.model.log.effect import decode as decode_batch
+from rewinddb.model.log.effect import time_of
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.server.cluster.join_protocol import JoinRefused, ReceivedJoinRequest
 from rewinddb.server.cluster.snapshot_files import decode_snapshot_header

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from twisted.internet.task import Clock
 
-from rewinddb.model import order
 from rewinddb.model.errors import Cause, ReqlError, ReqlResourceLimitError
+from rewinddb.model.values import order
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, RELIEF_INTERVAL_S, QueryGuard
 from rewinddb.reql.execution import evaluator

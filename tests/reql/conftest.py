@@ -16,9 +16,9 @@ import orjson
 import pytest
 from rethinkdb.ast import ReQLEncoder, RqlQuery
 
-from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlOpFailedError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind, encode
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.disk import NO_DISK
 from rewinddb.reql.context.permissions import PermissionsCache

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from rewinddb.model.effect import decode_stored
+from rewinddb.model.log.effect import decode_stored
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine

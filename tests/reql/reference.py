@@ -6,7 +6,7 @@ generates.
 
 from typing import Any
 
-from rewinddb.model import order
+from rewinddb.model.values import order
 from rewinddb.reql.syntax.ids import Term
 
 

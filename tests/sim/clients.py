@@ -5,8 +5,8 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, RewindError
+from rewinddb.model.log.effect import Effect, Kind
 from rewinddb.reql.context.responses import ATOM, DeferredResponse, Response
 from tests import commit_kit
 from tests.sim.linearizability import Act, Operation, Value

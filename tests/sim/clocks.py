@@ -12,9 +12,9 @@ from twisted.internet.defer import Deferred, succeed
 
 from rewinddb.consensus.messages import Entry, EntryKind
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.clock_steps import CLOCK_STEPS, corrected_ms, parse_steps, skewed_ranges
-from rewinddb.model.effect import Effect, encode
-from rewinddb.model.log_clock import MS, SECOND, TOLERANCE
+from rewinddb.model.log.clock_steps import CLOCK_STEPS, corrected_ms, parse_steps, skewed_ranges
+from rewinddb.model.log.effect import Effect, encode
+from rewinddb.server.host.log_clock import MS, SECOND, TOLERANCE
 from rewinddb.server.host.log_time import LogTime
 
 BEGAN_MS = 1_800_000_000_000

@@ -20,11 +20,11 @@ from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Message, Snapshot
 from rewinddb.consensus.node import Node, NodeListeners
-from rewinddb.model.effect import Effect, encode
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, StorageDamaged, SyncFailed
-from rewinddb.model.log_clock import SECOND
+from rewinddb.model.log.effect import Effect, encode
 from rewinddb.proxy.fibers import Fiber, FiberPool
 from rewinddb.server.data.replica import Replica
+from rewinddb.server.host.log_clock import SECOND
 from rewinddb.server.host.log_time import LogTime
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine

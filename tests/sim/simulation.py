@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from rewinddb.consensus.messages import REFILL_CONTEXT, ConfState, EntryKind, Kind, Message
-from rewinddb.model.clock_steps import CLOCK_STEPS, parse_steps
-from rewinddb.model.effect import Effect, encode, time_of
+from rewinddb.model.log.clock_steps import CLOCK_STEPS, parse_steps
+from rewinddb.model.log.effect import Effect, encode, time_of
 from tests.sim.checkers import Checkers
 from tests.sim.clients import SET_UP, Client
 from tests.sim.faults import Faults

@@ -6,8 +6,8 @@ import pytest
 
 from rewinddb.backup.vaults.planning.clock_jumps import AmbiguousTime, last_entry_at
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_time
-from rewinddb.model.log_clock import AGREED_S, UNAGREED_S
+from rewinddb.model.text.formatting import format_time
+from rewinddb.server.host.log_clock import AGREED_S, UNAGREED_S
 from tests.sim.clocks import DAY_S, Cluster, happen
 
 HOUR_S = 3600

@@ -18,9 +18,9 @@ import orjson
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.model.effect import PUT_ROW, Kind, decode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlResourceLimitError, ReqlUserError
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.log.effect import PUT_ROW, Kind, decode
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.responses import QueryContext
 from rewinddb.reql.execution.evaluator import ReqlEvaluator

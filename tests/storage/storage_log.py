@@ -6,8 +6,8 @@ from typing import Any
 import orjson
 
 from rewinddb.model.catalog import Index, Table
-from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.index_function import Decode, Fields, IndexFunction, Rows
+from rewinddb.model.log.effect import Effect, Kind, encode
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks_options import RocksSettings
 

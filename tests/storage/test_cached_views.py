@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import Overloaded
+from rewinddb.model.log.effect import Kind, encode
 from rewinddb.storage import cached_views
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

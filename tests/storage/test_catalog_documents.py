@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import Corrupt
+from rewinddb.model.log.effect import Effect, Kind
 from rewinddb.storage.catalog_documents import load_catalog, save_catalog, table_key
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.machine import Machine

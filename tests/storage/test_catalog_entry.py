@@ -10,8 +10,8 @@ import pytest
 
 from rewinddb.model import catalog as catalogs
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import Overloaded, ReqlOpFailedError, Unfinished
+from rewinddb.model.log.effect import Kind, encode
 from rewinddb.operating_system.garbage_collector import MAX_UNFROZEN, GarbageCollector
 from rewinddb.storage import machine as machines
 from rewinddb.storage import sindex_bulk

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Corrupt, DiskFull, ReqlOpFailedError
+from rewinddb.model.log.effect import Kind
 from rewinddb.storage import bulk_load
 from rewinddb.storage.bulk_load import BulkLoad, write_sorted
 from rewinddb.storage.checkpoint_reader import FIRST_ROWS, CheckpointReader

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rewinddb.model.keys import after_prefix
+from rewinddb.model.values.keys import after_prefix
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.engine_caches import STEP_BYTES, EngineCaches
 from rewinddb.storage.rocks_options import RocksSettings

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.model.keys import after_prefix
+from rewinddb.model.values.keys import after_prefix
 from rewinddb.storage import rocks, rocks_views
 from rewinddb.storage.engine import Reader, WriteSet, scan
 from rewinddb.storage.layout import prefix_end, sindex_prefix, table_prefix

@@ -5,9 +5,9 @@ import random
 import pytest
 from rethinkdb import r
 
-from rewinddb.model import datum as d
-from rewinddb.model.effect import Kind
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.layout import ready_key
 from rewinddb.storage.sindex import LONG_KEYS
 from tests.reql.conftest import SmallWorld

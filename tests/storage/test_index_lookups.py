@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.keys import after_prefix
+from rewinddb.model.values.keys import after_prefix
 from rewinddb.storage.cache_buffer import CacheBuffer
 from rewinddb.storage.index_lookups import MAX_LENGTHS, IndexLookupCache, is_lookup
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.errors import Corrupt, Overloaded, ReqlOpFailedError
+from rewinddb.model.log.effect import Effect, Kind, encode
 from rewinddb.storage import machine as machine_module
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import AppliedChange, Machine

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from rewinddb.model.catalog import KeptTable
-from rewinddb.model.effect import encode
-from rewinddb.model.effect_types import DropTable, PutSystem, ReleaseTable, ReviveTable
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import encode
+from rewinddb.model.log.effect_types import DropTable, PutSystem, ReleaseTable, ReviveTable
 from rewinddb.storage.checking import KeyScan
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import scan

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.model.effect import PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import Overloaded, Unfinished
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.storage import machine
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import Engine, WriteSet

@@ -6,9 +6,9 @@ from contextlib import closing, contextmanager, suppress
 
 import pytest
 
-from rewinddb.model.effect import PUT_ROWS, Effect, Kind, decode, encode
 from rewinddb.model.errors import Overloaded, Unfinished
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROWS, Effect, Kind, decode, encode
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.storage import machine as machine_module
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import AppliedChange, Machine, MachineListeners

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import PUT_ROWS, Effect, Kind, decode, encode
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROWS, Effect, Kind, decode, encode
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
 from tests.memory_engine import MemoryEngine

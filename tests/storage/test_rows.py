@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rows import sum_of_digests

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from rewinddb.model.catalog import Index, Table
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.index_function import Decode, Fields, IndexFunction, Rows
+from rewinddb.model.log.effect import Kind
 from rewinddb.storage import sindex as sindex_module
 from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import ready_key

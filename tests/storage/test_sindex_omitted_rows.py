@@ -6,7 +6,6 @@ from contextlib import closing
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import (
     COMPOUND_ABSENT,
@@ -16,7 +15,8 @@ from rewinddb.model.index_function import (
     OMITTED_NULL,
     OMITTED_OTHER,
 )
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.log.effect import Kind
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage import rocks
 from rewinddb.storage.engine import WriteSet, scan

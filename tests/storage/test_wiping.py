@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from rewinddb.backup.service.erasure.local_purge import RENEWAL_BYTES
+from rewinddb.history.erasure.local_purge import RENEWAL_BYTES
 from rewinddb.model.errors import DiskFull
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.wiping import NotRewritten, WipingEngine, wipe_deleted

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import Corrupt
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.pseudo_binary import make_binary
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.log.effect import Kind, encode
+from rewinddb.model.values.keys import primary_key_bytes
+from rewinddb.model.values.pseudo_binary import make_binary
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.wal import show
 from rewinddb.wal.files import OsFiles
 from rewinddb.wal.inspection import describe, scan, verify

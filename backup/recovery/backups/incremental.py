@@ -31,7 +31,7 @@ from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_con
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import NotRestorable
 from rewinddb.model.errors import Corrupt, NoScratchSpace, UnfitArchive
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 from rewinddb.server.jobs.scratch import ScratchGuard
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 

@@ -20,9 +20,9 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import row_changes
-from rewinddb.model.effect_types import PutSystem, SystemEffect
 from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.log.effect import row_changes
+from rewinddb.model.log.effect_types import PutSystem, SystemEffect
 from rewinddb.storage.sorted_runs import Run, partitions, read_partition, write_run
 from rewinddb.wal.record import Record
 

@@ -3,7 +3,7 @@
 from rewinddb.backup.vaults.format.sealing import MAGIC, MIN_OBJECT_BYTES
 from rewinddb.backup.vaults.format.vault_contents import LOG, image_of
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 
 class ExposureWatch(WritableVault):

@@ -65,11 +65,11 @@ from rewinddb.backup.vaults.planning.forks import list_inherited, with_predecess
 from rewinddb.backup.vaults.planning.history_choice import describe_fork, select_history
 from rewinddb.backup.vaults.planning.lineage import Inherited
 from rewinddb.backup.vaults.planning.successors import has_predecessor
-from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed, UnfitArchive
-from rewinddb.model.formatting import plural
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.effect_types import PutSystem
+from rewinddb.model.log.packed_rows import encode_rows
+from rewinddb.model.text.formatting import plural
 from rewinddb.server.jobs.scratch import require_room, suggesting_cheaper_way
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests

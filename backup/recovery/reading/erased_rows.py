@@ -21,15 +21,22 @@ from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.backup.vaults.format.row_filter import hashed_rows_of
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import decode_stored, encode, is_packed, packed_contents, payload_row_changes, receipts_in
-from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, RawEffect, SingleRowEffect, named
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
 from rewinddb.model.kept_tables import reaching_kept_tables
 from rewinddb.model.key_hashes import key_hash
-from rewinddb.model.origin import without_tags
-from rewinddb.model.packed_rows import pack_rows
-from rewinddb.model.receipts import ReceiptChange, decode_receipt, encode_receipt
+from rewinddb.model.log.effect import (
+    decode_stored,
+    encode,
+    is_packed,
+    packed_contents,
+    payload_row_changes,
+    receipts_in,
+)
+from rewinddb.model.log.effect_types import DeleteRow, PutRows, PutSystem, RawEffect, SingleRowEffect, named
+from rewinddb.model.log.origin import without_tags
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.log.receipts import ReceiptChange, decode_receipt, encode_receipt
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix

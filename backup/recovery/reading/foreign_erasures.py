@@ -15,10 +15,10 @@ from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS
 from rewinddb.backup.vaults.format.vault_contents import InheritedLog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import decode_stored
-from rewinddb.model.effect_types import CreateTable
 from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.model.log.effect import decode_stored
+from rewinddb.model.log.effect_types import CreateTable
 
 AFTER_ALL_ENTRIES: Final = 1 << 62
 

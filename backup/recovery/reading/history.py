@@ -32,10 +32,10 @@ from rewinddb.backup.vaults.planning.proved_states import FollowLog
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, find_image
 from rewinddb.backup.vaults.planning.restorable import plan_target
 from rewinddb.backup.vaults.planning.vault_time import corrected_times
-from rewinddb.model.clock_steps import SkewedRange, skewed_ranges
 from rewinddb.model.erasure import Erasure, ErasureList
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.origin import first_entry_for_origins
+from rewinddb.model.log.clock_steps import SkewedRange, skewed_ranges
+from rewinddb.model.log.origin import first_entry_for_origins
 
 
 @dataclass(frozen=True)

@@ -17,8 +17,8 @@ from rewinddb.backup.vaults.format.vault_contents import is_stored_as
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.formatting import format_time
 from rewinddb.model.selection import parse_name
+from rewinddb.model.text.formatting import format_time
 from rewinddb.server.jobs.messages import WorkerRequest
 
 

@@ -24,7 +24,7 @@ from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest, Tab
 from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.packed_rows import encode_rows
 from rewinddb.server.jobs.scratch import has_room
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.checking import open_checked

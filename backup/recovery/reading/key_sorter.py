@@ -17,7 +17,7 @@ import msgspec
 import zstandard
 
 from rewinddb.backup.recovery.reading.row_writes import Write
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.os_calls import punch_hole
 from rewinddb.server.jobs.scratch import has_room, shortage
 

@@ -26,12 +26,12 @@ from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, BaseSta
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, SearchedKeys, skip_runs
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.clock_steps import ClockStep
-from rewinddb.model.effect import Effect, decode_stored, row_changes, time_of
-from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import RewindError
 from rewinddb.model.key_hashes import key_hash
+from rewinddb.model.log.clock_steps import ClockStep
+from rewinddb.model.log.effect import Effect, decode_stored, row_changes, time_of
+from rewinddb.model.log.effect_types import CreateDatabase
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.inspection import scan

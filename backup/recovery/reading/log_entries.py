@@ -21,8 +21,8 @@ from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable, reading
 from rewinddb.backup.vaults.format.vault_contents import InheritedLog, VaultContents
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import time_of
 
 READ_AHEAD: Final = 4  # segments fetched and decompressed while one is being applied
 LARGE_BYTES: Final = 1 << 20  # as stored; such a segment can take 32 MiB in memory, so only one is read ahead

@@ -13,8 +13,8 @@ from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster
 from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET, LogWalk
 from rewinddb.backup.vaults.planning.url_resolution import CLUSTER_CHOICE, resolve_url
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import decode_stored
-from rewinddb.model.effect_types import SystemEffect
+from rewinddb.model.log.effect import decode_stored
+from rewinddb.model.log.effect_types import SystemEffect
 from rewinddb.model.users import USERS
 
 

@@ -15,9 +15,9 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from rewinddb.backup.vaults.format.query_summaries import FIRST_PATTERN, RECORD, QuerySummary
-from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.effect import Effect
-from rewinddb.model.origin import Origin, QueryEffects, QueryId
+from rewinddb.model.log.clock_steps import SkewedRange
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import Origin, QueryEffects, QueryId
 
 UNKNOWN_KEY: Final = b"\0"  # no row has it
 POSITION_BITS: Final = 24

@@ -8,12 +8,12 @@ from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, dropped_by, table_name
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
-from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
-from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
-from rewinddb.model.origin import OriginReader, QueryEffects
+from rewinddb.model.log.catalog_changes import CatalogChange, ChangeDescriber
+from rewinddb.model.log.clock_steps import SkewedRange, corrected_ms
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
+from rewinddb.model.log.effect_types import RawEffect, RowEffect
+from rewinddb.model.log.origin import OriginReader, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 

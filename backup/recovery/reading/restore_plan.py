@@ -21,7 +21,7 @@ from rewinddb.backup.vaults.planning.history_choice import history_at
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, describe_target, plan_recovery
 from rewinddb.backup.vaults.planning.restorable import older_base, skipped_images
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
 MAX_REPLANS: Final = 2  # one purge can interrupt a read twice: it releases the log, and then deletes the checkpoints

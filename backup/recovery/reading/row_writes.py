@@ -10,9 +10,9 @@ from msgspec import Struct
 
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, payload_test
-from rewinddb.model.effect import PUT_ROW, decode_for_tables, is_packed
-from rewinddb.model.effect_types import RawEffect, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.log.effect import PUT_ROW, decode_for_tables, is_packed
+from rewinddb.model.log.effect_types import RawEffect, SingleRowEffect
 
 FILTER_SLOTS: Final = 1 << 24  # of `TouchedKeys`; a million rows fill 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write

@@ -9,7 +9,7 @@ from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.backup.vaults.planning.proved_states import FollowLog
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect_types import CreateDatabase, CreateTable
+from rewinddb.model.log.effect_types import CreateDatabase, CreateTable
 from rewinddb.storage.catalog_documents import creation_effects
 
 

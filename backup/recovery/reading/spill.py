@@ -10,7 +10,7 @@ from typing import Final
 from weakref import finalize
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.server.data.scratch_files import Claim
 from rewinddb.server.jobs.scratch import require_more_room
 

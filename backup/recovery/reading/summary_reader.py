@@ -18,10 +18,10 @@ from rewinddb.backup.vaults.format.key_filters import MALFORMED, KeyFilter, tag_
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.query_summaries import NO_ROWS_PATTERN, UNSUMMARIZED, QuerySummary
 from rewinddb.backup.vaults.format.row_filter import RowFilter, hashed_rows_of, payload_test, rows_of
-from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.effect import decode_stored, has_row_effects
-from rewinddb.model.effect_types import AlterTable, CreateTable, DeleteSystem, PutSystem, RenameDatabase, named
-from rewinddb.model.origin import is_catalog_mark, origin_of
+from rewinddb.model.log.clock_steps import SkewedRange
+from rewinddb.model.log.effect import decode_stored, has_row_effects
+from rewinddb.model.log.effect_types import AlterTable, CreateTable, DeleteSystem, PutSystem, RenameDatabase, named
+from rewinddb.model.log.origin import is_catalog_mark, origin_of
 from rewinddb.model.tags import Tags
 
 if TYPE_CHECKING:

@@ -34,9 +34,9 @@ from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
-from rewinddb.model.effect import DELETE_ROW
-from rewinddb.model.effect_types import RawEffect, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.log.effect import DELETE_ROW
+from rewinddb.model.log.effect_types import RawEffect, SingleRowEffect
 
 MIN_ROWS: Final = 64  # a shorter sweep is not worth a pass over the log, and gives way to one that begins later
 MAX_SWEEPS: Final = 64  # tables, each of which takes a pass

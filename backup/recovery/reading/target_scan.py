@@ -21,14 +21,14 @@ from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import decode_stored, written_tables
-from rewinddb.model.effect_types import DropTable, RawEffect, ReviveTable, RowEffect
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.log.effect import decode_stored, written_tables
+from rewinddb.model.log.effect_types import DropTable, RawEffect, ReviveTable, RowEffect
 from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
-from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.table_definition import TableDefinition
+from rewinddb.model.text.suggestions import did_you_mean
 
 BUCKET_ENTRIES: Final = 256  # number of entries per bucket
 LOGGED_ROW_BYTES: Final = 250  # assumed for the parts of the log that are skipped

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, Literal, NamedTuple
 import msgspec
 
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, decode_stored
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect, decode_stored
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.wal.record import Record
 

@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from rewinddb.model.effect import Effect, row_changes
+from rewinddb.model.log.effect import Effect, row_changes
 
 MAX_BYTES: Final = 192 << 20
 KEY_OVERHEAD_BYTES: Final = 80  # of a key in a set

@@ -1,6 +1,6 @@
 """The one calculation of whether the rows of a restore or an undo fit on the server's disk without costing history.
 
-A running job applies `missing_bytes` before each chunk (`backup/service/restore/job_space`). `require_room` predicts
+A running job applies `missing_bytes` before each chunk (`history/restore/job_space`). `require_room` predicts
 its result for the last chunk, for a preview, and for a restore that knows its size before it writes.
 """
 
@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from rewinddb.model.errors import DiskFull
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.server.data.disk_space import SMALL_JOB_DIVISOR, Space
 from rewinddb.server.data.disk_usage import DiskUsage
 

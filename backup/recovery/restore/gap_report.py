@@ -22,10 +22,10 @@ from rewinddb.backup.vaults.planning.replication_gaps import (
     ReplicationGaps,
 )
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.log.effect import decode_stored
 from rewinddb.model.table_definition import GapPeriod
+from rewinddb.model.text.formatting import format_time
 
 log = logging.getLogger("rewinddb.backup")
 

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
 from rewinddb.model.errors import NoSpace
-from rewinddb.model.formatting import format_size
+from rewinddb.model.text.formatting import format_size
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_space import measure

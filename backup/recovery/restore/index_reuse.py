@@ -19,7 +19,7 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NoSpace
-from rewinddb.model.packed_rows import decode_rows
+from rewinddb.model.log.packed_rows import decode_rows
 from rewinddb.server.host.heap import reuse_large_blocks
 from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.bulk_load import write_entries

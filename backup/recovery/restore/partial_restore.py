@@ -19,8 +19,8 @@ from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import CreateDatabase, DatabaseEffect, TableEffect
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import CreateDatabase, DatabaseEffect, TableEffect
 from rewinddb.model.users import USERS
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects

@@ -24,15 +24,15 @@ from rewinddb.backup.recovery.reading.write_batches import write_batches
 from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import rows_of
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import Effect, encode, receipts_in
-from rewinddb.model.effect_types import RawEffect, RowEffect, SystemEffect
 from rewinddb.model.errors import ReqlError, UnfitArchive
 from rewinddb.model.index_function import IndexFunction
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.receipts import ReceiptChange
+from rewinddb.model.log.effect import Effect, encode, receipts_in
+from rewinddb.model.log.effect_types import RawEffect, RowEffect, SystemEffect
+from rewinddb.model.log.receipts import ReceiptChange
 from rewinddb.model.selection import TableName
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import PART_BYTES, Machine
 from rewinddb.storage.rocks import RocksEngine, outlasting_stalls

@@ -23,9 +23,9 @@ from rewinddb.backup.recovery.restore.partial_restore import (
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
 from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import DiskFull
-from rewinddb.model.formatting import format_size
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.text.formatting import format_size
 from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import check_directory, publish_directory
 from rewinddb.server.cluster.new_log import copy_effects, create_log

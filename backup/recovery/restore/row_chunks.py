@@ -25,7 +25,7 @@ from rewinddb.backup.recovery.restore.rebuild import TableSubset, check_rows, re
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.packed_rows import compress_rows, encode_rows
+from rewinddb.model.log.packed_rows import compress_rows, encode_rows
 from rewinddb.model.selection import TableName
 from rewinddb.operating_system.paths import exists
 from rewinddb.server.data.disk_space import Space, measure
@@ -38,7 +38,7 @@ MAX_CHUNK_BYTES: Final = 8 << 20  # a larger block is split into several chunks
 
 
 class RowChunk(NamedTuple):
-    """Rows of a table in key order. `packed` has the format of model/packed_rows; `plain` is its uncompressed form."""
+    """Rows of a table in key order. `packed` has the format of model/log/packed_rows, and `plain` is uncompressed."""
 
     table_id: int
     packed: bytes

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 from rewinddb.operating_system.os_calls import write_atomically
 from rewinddb.server.data.protected_history import PROTECTION_MS
 

@@ -23,7 +23,7 @@ from rewinddb.conf.settings import Backup, Bootstrap, Settings
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import BadSetting, ReqlError
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.suggestions import did_you_mean
 
 KEY_FIELDS: Final = ("key_file", "passphrase_file")
 SWITCHES: Final = ("pause", "enabled")  # commands turn these, so they are compared only if the file sets them

@@ -35,9 +35,9 @@ from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.succession import handover_of
 from rewinddb.server.cluster.member_queries import insert_row
 from rewinddb.server.context import ServerContext

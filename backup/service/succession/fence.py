@@ -21,9 +21,9 @@ from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.model.origin import ORIGINS
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.origin import ORIGINS
 from rewinddb.model.succession import Replacement, Succession, succession_of
 from rewinddb.server.cluster.members import INVITATIONS, MEMBERS
 from rewinddb.server.context import ServerContext

@@ -34,8 +34,8 @@ from rewinddb.backup.vaults.format.claims import Claim, ClaimName
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, Relative, build_claim
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Effect
 from rewinddb.model.succession import handover_of
 from rewinddb.server.jobs.queue import STEPPED_DOWN, Job, SteppedDown
 

@@ -14,8 +14,8 @@ from rewinddb.backup.vaults.format.sealing import UnknownKey, seal, unseal
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import read_segment
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.model.effect import is_packed
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import is_packed
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 
 

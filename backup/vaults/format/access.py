@@ -22,8 +22,8 @@ from rewinddb.backup.vaults.format.vault_contents import check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.succession import Ancestry
-from rewinddb.model.text_files import read_text
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.text_files import read_text
+from rewinddb.model.text.user_paths import expand_home
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}\Z")
 MAX_LEVEL: Final = 19

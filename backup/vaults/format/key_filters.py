@@ -23,12 +23,12 @@ from msgspec.structs import replace
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.format.query_summaries import QueryRecorder, QuerySummary
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
-from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.key_hashes import key_hash
-from rewinddb.model.origin import TAGS_ITEM, defines_for_later_entries, is_catalog_mark
-from rewinddb.model.packed_rows import unpack_keys
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
+from rewinddb.model.log.effect_types import RawEffect, RowEffect
+from rewinddb.model.log.origin import TAGS_ITEM, defines_for_later_entries, is_catalog_mark
+from rewinddb.model.log.packed_rows import unpack_keys
 from rewinddb.model.undecodable import UNDECODABLE
 
 FILTERS: Final = "filters"

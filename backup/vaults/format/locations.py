@@ -10,7 +10,7 @@ from typing import Final
 
 from rewinddb.backup.stores.failures import read_only_hint
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.user_paths import expand_home
 from rewinddb.operating_system.paths import exists, is_dir
 
 LOCAL_SCHEMES: Final = frozenset({"file", "local"})

@@ -15,9 +15,9 @@ import orjson
 
 from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.effect import Effect, time_of
-from rewinddb.model.effect_types import KeepTable
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import Effect, time_of
+from rewinddb.model.log.effect_types import KeepTable
 from rewinddb.model.undecodable import UNDECODABLE
 
 FORMAT: Final = 1

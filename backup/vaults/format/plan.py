@@ -13,7 +13,7 @@ from typing import Any, Final
 from rewinddb.backup.vaults.format.manifest import LOG_START, BaseState, SliceName
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 LATEST: Final = "latest"
 

@@ -13,8 +13,8 @@ from typing import Final
 import msgspec
 import zstandard
 
-from rewinddb.model.effect import PUT_ROW
-from rewinddb.model.effect_types import RawEffect
+from rewinddb.model.log.effect import PUT_ROW
+from rewinddb.model.log.effect_types import RawEffect
 from rewinddb.model.undecodable import UNDECODABLE
 
 RECORD: Final = struct.Struct("<7i")

@@ -18,7 +18,7 @@ from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.key_hashes import key_hash
-from rewinddb.model.origin import ENTRY_BYTES, WINDOW_BYTES
+from rewinddb.model.log.origin import ENTRY_BYTES, WINDOW_BYTES
 
 MAX_HASHES: Final = 20_000  # with more keys, few runs could be skipped that the tables alone do not rule out
 MAX_SEARCHED_KEYS: Final = 100  # with more, decoding a payload is faster than searching it

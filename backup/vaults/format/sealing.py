@@ -32,7 +32,7 @@ from typing import Final, NamedTuple
 import zstandard
 
 from rewinddb.model.errors import BadSetting, UnfitArchive
-from rewinddb.model.text_files import read_text
+from rewinddb.model.text.text_files import read_text
 
 MAGIC: Final = b"RWND"
 VERSION: Final = 2

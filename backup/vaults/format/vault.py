@@ -37,7 +37,7 @@ from rewinddb.backup.stores.store import LABEL as LABEL
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, Keyring, digest, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
-from rewinddb.model.user_paths import has_variable
+from rewinddb.model.text.user_paths import has_variable
 from rewinddb.operating_system.os_calls import boot_seconds
 from rewinddb.operating_system.paths import is_dir
 

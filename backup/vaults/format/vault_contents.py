@@ -25,8 +25,8 @@ from rewinddb.backup.vaults.format.prefetch import ListedObject, prefetching
 from rewinddb.backup.vaults.format.sealing import MAGIC, MIN_OBJECT_BYTES, UnknownKey, digest, key_for, unseal
 from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vault, reading
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.clock_steps import ClockStep
 from rewinddb.operating_system.os_calls import wall_seconds
 
 IMAGES = "images"

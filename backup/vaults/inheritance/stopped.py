@@ -19,9 +19,9 @@ from rewinddb.backup.vaults.format.vault import LABEL, Vault
 from rewinddb.backup.vaults.format.vault_contents import LOG, MARKS, list_segments
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.effect import decode_stored
-from rewinddb.model.effect_types import PutSystem, SystemEffect
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import decode_stored
+from rewinddb.model.log.effect_types import PutSystem, SystemEffect
 from rewinddb.model.succession import SUCCESSION, Succession
 
 QUIET_S: Final = RENEW_INTERVAL_S + 5  # a running cluster writes into its vault more often than this

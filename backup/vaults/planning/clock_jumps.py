@@ -1,7 +1,7 @@
 """Resolves a recovery target time to a log index when the server's clock has jumped.
 
-Timestamps are first corrected with the clock steps recorded in the log (`model.clock_steps`). Logs of older versions
-record none; there, a jump and its reversal are recognized by their similar size.
+Timestamps are first corrected with the clock steps recorded in the log (`model.log.clock_steps`). Logs of older
+versions record none; there, a jump and its reversal are recognized by their similar size.
 
 An ambiguous time is an error that names both candidate entries.
 """
@@ -20,9 +20,9 @@ from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.vault_time import known_steps
-from rewinddb.model.clock_steps import ClockStep, SkewedRange, corrected_ms, merge_steps, skewed_ranges
-from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.log.clock_steps import ClockStep, SkewedRange, corrected_ms, merge_steps, skewed_ranges
+from rewinddb.model.log.effect import decode_stored
 
 JUMP_THRESHOLD_MS: Final = 2000  # timestamps that are out of order by less than this do not count as a jump
 JUMP_SIZE_RATIO: Final = 2.0  # a jump and its reversal may differ by this factor, because they include idle time

@@ -10,7 +10,7 @@ from rewinddb.backup.vaults.format.histories import LogHistory
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 
 class AmbiguousHistory(RewindError):

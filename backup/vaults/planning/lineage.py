@@ -31,8 +31,8 @@ from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import SETTLED_AFTER_S, Ancestry, ArchiveEnd, Claim
+from rewinddb.model.text.formatting import format_time
 
 ID_DIGITS: Final = 8
 CLOCK_SLACK_MS: Final = 10_000  # tolerated clock skew between two clusters

@@ -33,10 +33,10 @@ from rewinddb.backup.vaults.planning.replication_gaps import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import decode_stored
-from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.errors import RewindError, ToolFailed
-from rewinddb.model.formatting import format_time
+from rewinddb.model.log.effect import decode_stored
+from rewinddb.model.log.effect_types import PutSystem
+from rewinddb.model.text.formatting import format_time
 
 log = logging.getLogger("rewinddb.backup")
 

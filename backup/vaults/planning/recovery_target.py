@@ -23,9 +23,9 @@ from rewinddb.backup.vaults.planning.clock_jumps import resolve_time
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
 from rewinddb.backup.vaults.planning.restorable import plan_target
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.digits import parse_digits
-from rewinddb.model.effect import Effect, decode, decode_stored, written_tables
-from rewinddb.model.effect_types import (
+from rewinddb.model.errors import BadSetting, Corrupt, RewindError, UnfitArchive
+from rewinddb.model.log.effect import Effect, decode, decode_stored, written_tables
+from rewinddb.model.log.effect_types import (
     AlterTable,
     CreateDatabase,
     CreateTable,
@@ -35,11 +35,11 @@ from rewinddb.model.effect_types import (
     RowEffect,
     named,
 )
-from rewinddb.model.errors import BadSetting, Corrupt, RewindError, UnfitArchive
-from rewinddb.model.formatting import format_time, parse_duration_ms
-from rewinddb.model.origin import OriginReader, QueryId
+from rewinddb.model.log.origin import OriginReader, QueryId
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.text.digits import parse_digits
+from rewinddb.model.text.formatting import format_time, parse_duration_ms
+from rewinddb.model.text.suggestions import did_you_mean
 from rewinddb.storage.catalog_documents import is_obsolete
 
 TARGET_FORMS: Final = (

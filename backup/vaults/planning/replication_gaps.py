@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import DeleteSystem, PutSystem, SystemEffect
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import DeleteSystem, PutSystem, SystemEffect
 from rewinddb.model.table_definition import GapPeriod
 
 MAX_LISTED_GAPS: Final = 3  # maximum gaps listed per table; more are summarized

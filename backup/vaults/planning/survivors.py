@@ -11,10 +11,10 @@ from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.effect import decode_stored
-from rewinddb.model.effect_types import SystemEffect
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import decode_stored
+from rewinddb.model.log.effect_types import SystemEffect
 from rewinddb.model.succession import TermEnds
 from rewinddb.model.users import USERS
 

@@ -27,7 +27,7 @@ from rewinddb.backup.vaults.planning.lineage import (
 )
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.backup.vaults.planning.successors import base_url, nested_locations, read_lineage
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 
 CLUSTER_CHOICE: Final = re.compile(r"/cluster=([0-9A-Za-z-]+)/?\Z")
 

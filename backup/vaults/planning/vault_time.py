@@ -12,9 +12,9 @@ from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_marks, list_segments, read_segment
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.clock_steps import ClockStep, corrected_ms, merge_steps, skewed_ranges
-from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.clock_steps import ClockStep, corrected_ms, merge_steps, skewed_ranges
+from rewinddb.model.log.effect import time_of
 
 
 def log_end_ms(vault: Vault) -> int:

@@ -10,7 +10,7 @@ from rethinkdb.errors import ReqlRuntimeError
 from rewinddb.cli.querying.scripts.refusals import ScriptStopped, current_line
 from rewinddb.cli.querying.scripts.terms import walk
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 
 @dataclass(slots=True)

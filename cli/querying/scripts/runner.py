@@ -31,7 +31,7 @@ from rewinddb.cli.querying.scripts.refusals import SOURCE_NAME, ScriptStopped, r
 from rewinddb.cli.querying.scripts.terms import WRITES, contains, raise_hidden_failures, stands_for_value
 from rewinddb.dump.driver_client import RAW_FORMATS
 from rewinddb.model.errors import BadSetting, RewindError, ToolFailed
-from rewinddb.model.formatting import plural
+from rewinddb.model.text.formatting import plural
 
 
 class Script:

@@ -8,7 +8,7 @@ from rewinddb.app.new_cluster import bootstrap_job
 from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access, declared_vaults
 from rewinddb.conf.settings import load
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 

@@ -13,7 +13,7 @@ from integration.kit.constraints import newest_query
 from integration.kit.server_watch import expect_exit
 from integration.kit.vaults import SYSTEM, add_vault, vault
 from integration.kit.waiting import wait_until
-from rewinddb.backup.service.undo.writing import MAX_ROWS
+from rewinddb.history.undo.writing import MAX_ROWS
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 

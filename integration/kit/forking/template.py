@@ -34,7 +34,7 @@ PRELOADED = (
     "rewinddb.app.assembly",
     "rewinddb.app.lifecycle",
     "rewinddb.backup.service.metrics",
-    "rewinddb.backup.service.undo.undo_runner",
+    "rewinddb.history.undo.undo_runner",
     "rewinddb.proxy.web.http",
     "rewinddb.server.host.error_reporting_loop",
     "twisted.internet.asyncioreactor",

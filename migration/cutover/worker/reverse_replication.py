@@ -24,9 +24,9 @@ from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, Source
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
 from rewinddb.migration.digest_queries import rows_with_keys
 from rewinddb.migration.replication.worker.connect import find_reachable_server
-from rewinddb.model.effect import Effect, decode
-from rewinddb.model.effect_types import DropTable, PutRow, SingleRowEffect
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.log.effect import Effect, decode
+from rewinddb.model.log.effect_types import DropTable, PutRow, SingleRowEffect
 from rewinddb.model.selection import SYSTEM_DATABASE
 from rewinddb.server.jobs.pipe import WorkerPipe
 from rewinddb.wal.log_tail import LogTail

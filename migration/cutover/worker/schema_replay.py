@@ -18,9 +18,9 @@ from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of, us
 from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState
 from rewinddb.migration.cutover.worker.write_block import blocking_hook, is_blocked
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.effect_types import CreateIndex, CreateTable, IndexEffect, RenameIndex, named
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.log.effect import Effect, Kind
+from rewinddb.model.log.effect_types import CreateIndex, CreateTable, IndexEffect, RenameIndex, named
 from rewinddb.model.scratch_databases import SCRATCH_NAME
 from rewinddb.model.selection import SYSTEM_DATABASE
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, SETTINGS, valid_settings

@@ -12,8 +12,8 @@ from typing import Final
 from rewinddb.dump.driver_client import r
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, grants_by_user
 from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import PutSystem, SystemEffect
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import PutSystem, SystemEffect
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.selection import SYSTEM_DATABASE
 from rewinddb.model.users import HISTORY, USERS, User, UserGrants

@@ -7,7 +7,7 @@ import re
 from typing import Final, NamedTuple
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.origin import Origin
+from rewinddb.model.log.origin import Origin
 
 SCHEME: Final = "rethinkdb://"
 DEFAULT_PORT: Final = 28015

@@ -19,8 +19,8 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Selection
-from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.table_definition import SETTINGS
+from rewinddb.model.text.suggestions import did_you_mean
 from rewinddb.operating_system.os_calls import monotonic_seconds
 
 INDEX_REFRESH_S: Final = 20.0  # `table_config` has only index names, so it does not reveal a recreated index

@@ -22,8 +22,8 @@ from rewinddb.migration.replication.worker.merge import (
     ReadRange,
     ReadRequest,
 )
+from rewinddb.migration.row_digests import Digest, differing
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.row_digests import Digest, differing
 
 STABLE_S: Final = 10.0
 RECHECK_INTERVAL_S: Final = 2.0

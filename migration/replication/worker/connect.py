@@ -5,8 +5,8 @@ from pathlib import Path
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.migration.replication.worker.address import DEFAULT_PORT, parse_address
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.text_files import read_text
-from rewinddb.model.user_paths import expand_home
+from rewinddb.model.text.text_files import read_text
+from rewinddb.model.text.user_paths import expand_home
 
 
 def find_reachable_server(

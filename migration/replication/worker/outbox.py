@@ -12,11 +12,11 @@ import msgspec
 
 from rewinddb.migration.replication.worker.merge import ReadItem
 from rewinddb.migration.replication.worker.messages import Changes, Read, ReadItems, ReplicationEvent, RowBlock
-from rewinddb.model import datum as d
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.operating_system.os_calls import monotonic_seconds
 
 MAX_UNACKED_BYTES: Final = 16 << 20

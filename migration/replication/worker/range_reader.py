@@ -32,9 +32,9 @@ from rewinddb.migration.replication.worker.outbox import (
 )
 from rewinddb.migration.replication.worker.pacing import ReadPacer
 from rewinddb.migration.replication.worker.range_estimator import RangeEstimator
-from rewinddb.model import datum as d
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
-from rewinddb.model.row_digests import parse_key_digest
+from rewinddb.migration.row_digests import parse_key_digest
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from rewinddb.operating_system.os_calls import monotonic_seconds
 
 RETHINKDB_CPU_SHARDS: Final = 8  # per table; each may contribute `max_batch_rows` to a batch

@@ -10,9 +10,9 @@ from msgspec import Struct
 
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest, SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.target_scan import PastTable
-from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
-from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.vaults.planning.proved_states import Verdict
+from rewinddb.history.restore.request import RestoreJob, TableToRestore
+from rewinddb.history.undo.request import FieldSample, UndoJob
 from rewinddb.migration.replication.documents import Placement
 from rewinddb.migration.source_jobs.undo_journal import JournalRow
 from rewinddb.model.selection import TableName

@@ -19,17 +19,17 @@ from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS, rows_of
 from rewinddb.backup.vaults.planning.proved_states import ReachedTarget, judge_target, require_proved
+from rewinddb.history.rules.undo_rules import WriteSelection
 from rewinddb.migration.replication.documents import SYNC_STATES, SyncState
 from rewinddb.migration.source_jobs.undo_journal import JOURNAL, Attempt, RecognizedRow, Version, build_history
 from rewinddb.migration.source_jobs.worker.messages import UndoAtSource, period_ms
-from rewinddb.model.clock_steps import corrected_ms
-from rewinddb.model.effect import decode_stored, payload_row_changes
-from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import format_time
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.undo_rules import WriteSelection
+from rewinddb.model.log.clock_steps import corrected_ms
+from rewinddb.model.log.effect import decode_stored, payload_row_changes
+from rewinddb.model.log.effect_types import PutSystem
+from rewinddb.model.text.formatting import format_time
+from rewinddb.model.values.keys import primary_key_bytes
 
 
 class PeriodReader:

@@ -12,7 +12,9 @@ from msgspec import UNSET
 from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
 from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.gap_report import judge_tables
-from rewinddb.backup.service.restore.request import (
+from rewinddb.dump.driver_client import DriverSession, table_configs
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.history.restore.request import (
     RestoreJob,
     TablePreview,
     TableToRestore,
@@ -20,8 +22,6 @@ from rewinddb.backup.service.restore.request import (
     refuse_taken_names,
     rename_tables,
 )
-from rewinddb.dump.driver_client import DriverSession, table_configs
-from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.replication.documents import ENDED_REPLICATION, ONLY_KEY, placement_of
 from rewinddb.migration.restore_into.placement import temporary_name
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
@@ -31,9 +31,9 @@ from rewinddb.migration.source_jobs.worker.access import open_source
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import format_time
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import Selection, parse_name
+from rewinddb.model.text.formatting import format_time
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 
 Pipe = WorkerPipe[messages.RestorePlanned, messages.Proceed]

@@ -15,15 +15,16 @@ from typing import Any, Final
 
 from rethinkdb.errors import ReqlError
 
-from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
-from rewinddb.backup.recovery.queries.unselected_writes import UnselectedWrites
 from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
-from rewinddb.backup.service.undo.omissions import with_omissions
-from rewinddb.backup.service.undo.request import FieldSample, UndoJob
-from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample
-from rewinddb.backup.service.undo.writing import change_kind
-from rewinddb.backup.service.undo.written_values import WrittenValues
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
+from rewinddb.history.queries.undo_targets import UndoneQuery
+from rewinddb.history.queries.unselected_writes import UnselectedWrites
+from rewinddb.history.rules.undo_rules import EVERYTHING, FieldConflict, UndoResult, undo_row
+from rewinddb.history.undo.omissions import with_omissions
+from rewinddb.history.undo.request import FieldSample, UndoJob
+from rewinddb.history.undo.totals import UndoTotals, conflict_sample
+from rewinddb.history.undo.writing import change_kind
+from rewinddb.history.undo.written_values import WrittenValues
 from rewinddb.migration.replication.worker.address import replication_origin
 from rewinddb.migration.replication.worker.outbox import stored_row
 from rewinddb.migration.restore_into.conditional_writes import BATCH_BYTES, ConditionalWriter, Replacement, written_keys
@@ -40,14 +41,13 @@ from rewinddb.migration.source_jobs.undo_journal import (
 from rewinddb.migration.source_jobs.worker.access import check_table, open_source
 from rewinddb.migration.source_jobs.worker.messages import Proceed, UndoAtSource, UndoStep, period_ms, send_for_approval
 from rewinddb.migration.source_jobs.worker.period import PeriodReader
-from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.field_changes import MISSING, Path, is_plain_object, is_same, subtract_delta
 from rewinddb.model.field_selection import ALL_FIELDS
-from rewinddb.model.formatting import format_time
-from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.undo_rules import EVERYTHING, FieldConflict, UndoResult, undo_row
+from rewinddb.model.text.formatting import format_time
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import key_from_bytes
 from rewinddb.server.jobs.pipe import WorkerPipe
 
 BATCH_ROWS: Final = 200

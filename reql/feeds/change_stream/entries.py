@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
 
-from rewinddb.model.effect import decode_stored, time_of
-from rewinddb.model.effect_types import RawEffect
+from rewinddb.model.log.effect import decode_stored, time_of
+from rewinddb.model.log.effect_types import RawEffect
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.table_log import check_retained
 

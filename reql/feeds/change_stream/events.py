@@ -14,8 +14,10 @@ from typing import Final
 
 import orjson
 
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, expand_packed
-from rewinddb.model.effect_types import (
+from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, expand_packed
+from rewinddb.model.log.effect_types import (
     AlterTable,
     CreateTable,
     DatabaseEffect,
@@ -26,11 +28,9 @@ from rewinddb.model.effect_types import (
     TableEffect,
     named,
 )
-from rewinddb.model.erasure import HIDDEN_KEY
-from rewinddb.model.exact_bytes import compact_copy
-from rewinddb.model.keys import key_json
 from rewinddb.model.provenance import TableRecord
-from rewinddb.model.pseudo_time import make_time
+from rewinddb.model.values.keys import key_json
+from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import wait_for_load

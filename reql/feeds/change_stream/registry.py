@@ -6,9 +6,9 @@ from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakValueDictionary
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import decode_stored, written_tables
-from rewinddb.model.effect_types import RowEffect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import decode_stored, written_tables
+from rewinddb.model.log.effect_types import RowEffect
 from rewinddb.reql.context.data import RetainedLog
 from rewinddb.reql.feeds.change_stream.entries import READ_BYTES, DecodedEntry
 

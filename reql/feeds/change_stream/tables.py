@@ -11,9 +11,17 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import AlterTable, CreateTable, DatabaseEffect, DropTable, PutSystem, RowEffect, named
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import (
+    AlterTable,
+    CreateTable,
+    DatabaseEffect,
+    DropTable,
+    PutSystem,
+    RowEffect,
+    named,
+)
 from rewinddb.model.provenance import TABLE_RECORDS, TableRecord
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.positions import FeedSource, Position, Progress, parse_position, position_text, refusal

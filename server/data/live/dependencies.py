@@ -5,7 +5,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from rewinddb.model.index_function import Decode
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.compilation.index_functions import row_decoder
 from rewinddb.reql.feeds.routing import RangeSet, equality_prefix
 from rewinddb.reql.feeds.shared_change import RowChange

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
-from rewinddb.model.key_splits import Range
+from rewinddb.model.values.key_splits import Range
 from rewinddb.reql.context.data import NewError, RowReader
 from rewinddb.reql.context.responses import QueryAborted
 from rewinddb.reql.planner.key_sets import Equalities, merged

@@ -7,12 +7,12 @@ from functools import partial
 from math import inf
 from typing import Final, Protocol
 
-from rewinddb.model import datum as d
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import PutSystem
+from rewinddb.model.values import datum as d
 from rewinddb.proxy.fibers import FiberPool, Timers
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import affects_permissions

@@ -16,8 +16,8 @@ from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.consensus.logstore import LogStore
-from rewinddb.model.effect import decode
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import decode
 from rewinddb.server.cluster.members import Member
 from tests.backup.family_kit import first  # noqa: F401
 from tests.backup.service.fake_server import SYSTEM

@@ -10,8 +10,8 @@ from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.documents import to_datum
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, DiskFull, FolderInUse, UnfitArchive
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.operating_system import publishing
 from rewinddb.server.alerts.documents import ALERTS, TARGETS

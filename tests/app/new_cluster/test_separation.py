@@ -25,7 +25,7 @@ from rewinddb.consensus.messages import (
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import to_datum
-from rewinddb.model.effect import Kind, encode
+from rewinddb.model.log.effect import Kind, encode
 from rewinddb.server.host.data_directory import DataDirectory
 
 CLUSTER = "0123456789"

@@ -10,11 +10,11 @@ from rewinddb.app.standby import control
 from rewinddb.app.standby.files import Request, StandbyFiles
 from rewinddb.app.standby.job import StandbyJob
 from rewinddb.backup.images.purge import purge_before
-from rewinddb.backup.service.erasure.member import PURGE_KEY, PURGES
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, encode_segment, merged_name
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault_contents import list_segments, mark_name
 from rewinddb.conf.settings import Bootstrap
+from rewinddb.history.erasure.member import PURGE_KEY, PURGES
 from rewinddb.model.documents import put_effect
 from rewinddb.operating_system.os_calls import locked_directory
 from tests.backup.indexed_history import IndexedHistory

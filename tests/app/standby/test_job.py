@@ -28,11 +28,11 @@ from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.documents import put_effect
-from rewinddb.model.effect import encode
 from rewinddb.model.errors import BadSetting, DiskFull
-from rewinddb.model.formatting import format_time
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import encode
 from rewinddb.model.succession import KEY, SUCCESSION
+from rewinddb.model.text.formatting import format_time
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.integrity import check
 from rewinddb.storage.checking import open_checked

@@ -9,7 +9,7 @@ from rewinddb.app.standby import control
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.vault_contents import MARKS
 from rewinddb.backup.vaults.planning.successors import cluster_location
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.app.standby.kit import Site
 from tests.backup.chain_history import BASE

@@ -8,7 +8,7 @@ import pytest
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, CaptureRequest, SliceName, encode_segment
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

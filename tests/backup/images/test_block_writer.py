@@ -22,9 +22,9 @@ from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest
 from rewinddb.backup.vaults.format.sealing import Keyring, content_hash, new_key
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import list_contents
-from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.effect import PUT_ROW, Kind
+from rewinddb.model.log.packed_rows import encode_rows
 from rewinddb.server.jobs import process_pool
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.faults import at_operation, make_faulty

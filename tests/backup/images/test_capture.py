@@ -16,8 +16,8 @@ from rewinddb.backup.vaults.format.sealing import Keyring, new_key
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import PUT_ROW, Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine

@@ -11,7 +11,7 @@ from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, TableIma
 from rewinddb.backup.vaults.format.sealing import content_hash
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.packed_rows import encode_rows
 from tests.backup.vault_kit import OfflineVault, new_vault
 
 KEYS = [b"%03d" % number for number in range(120)]

@@ -8,14 +8,14 @@ from rethinkdb import r
 from twisted.internet.defer import ensureDeferred, succeed
 
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS
-from rewinddb.backup.service.erasure.local_purge import PurgePorts
-from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.vault_requests import ExpireImages, VerifyVault
 from rewinddb.backup.vaults.archiving import compaction, compaction_plan
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.format.access import VaultRef, access_for_url
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.conf.settings import Settings
+from rewinddb.history.erasure.local_purge import PurgePorts
+from rewinddb.history.erasure.service import ErasureService
 from rewinddb.model.errors import RewindError
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.jobs.queue import ACTIVE

@@ -20,14 +20,14 @@ from rewinddb.app.worker import run_job
 from rewinddb.backup.service import archiver
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointClocks, CheckpointLimits, CheckpointManager
-from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.tables import backup_tables
 from rewinddb.conf.settings import Backup
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState
-from rewinddb.model.effect import Effect, encode
+from rewinddb.history.service import HistoryService
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.log.effect import Effect, encode
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_space import Disk, Space

@@ -5,8 +5,8 @@ import pytest
 from rewinddb.backup.service.documents import VAULTS, parse_backup, parse_schedule, parse_task, parse_vault
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.jobs.documents import time_at
 from rewinddb.server.jobs.queue import INTERRUPTED
 from tests.backup.service.kit import stored_image

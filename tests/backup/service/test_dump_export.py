@@ -17,8 +17,8 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.dump.formats.archive_format import CONTENTS, MANIFEST, parse_info
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.selection import TableName
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from tests.backup.service.fake_server import SYSTEM

@@ -7,14 +7,14 @@ import pytest
 from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, fail, succeed
 from twisted.internet.task import Clock
 
-from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.backup.service.history_reader import ARCHIVE_WAIT_S, LABEL_WAIT_S, HistoryReader
-from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
 from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage
+from rewinddb.history.queries.restore_jobs import DiffTargets, FindVersions
+from rewinddb.history.time_travel.rebuild_jobs import ReadCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.jobs.documents import SystemDocuments

@@ -7,7 +7,7 @@ from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service import peer_log
 from rewinddb.backup.vaults.archiving import archive_job
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
 from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.data.disk_space import DELETION_S

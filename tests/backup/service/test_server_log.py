@@ -6,7 +6,7 @@ import pytest
 
 from rewinddb.backup.service.archiver import SCAN_BYTES, LogState
 from rewinddb.consensus.messages import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
-from rewinddb.model.effect import encode
+from rewinddb.model.log.effect import encode
 from tests.backup.service.checkpoints.kit import CheckpointServer
 
 

@@ -8,7 +8,6 @@ from rethinkdb import r
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.metrics import BackupCollector
 from rewinddb.backup.service.recovery_window import restorable_table
-from rewinddb.backup.service.restore.writing import ScratchTables
 from rewinddb.backup.service.service import LIST_RETRY_S
 from rewinddb.backup.service.summary import decode_summary, encode_summary
 from rewinddb.backup.service.vault_inventory import LIST_INTERVAL_S
@@ -16,8 +15,9 @@ from rewinddb.backup.vault_requests import ArchiveError, ArchiveReady, DeletionR
 from rewinddb.backup.vaults.format.manifest import ImageSummary
 from rewinddb.backup.vaults.planning.inventory import ListedImage, ListedLog, VaultListing
 from rewinddb.conf.settings import Backup
-from rewinddb.model.effect import Kind
+from rewinddb.history.restore.writing import ScratchTables
 from rewinddb.model.errors import Overloaded
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
 from rewinddb.server.jobs.messages import to_wire
 from tests.backup.service.fake_server import SYSTEM, ThreadWorker

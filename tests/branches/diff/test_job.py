@@ -7,8 +7,8 @@ from rewinddb.branches.diff.job import diff_branches
 from rewinddb.branches.diff.report import DiffBranches, FieldCounts, SettingChange
 from rewinddb.branches.diff.rows import MAX_FIELDS, MAX_SAMPLE_BYTES
 from rewinddb.model.constraints import Constraints, Unique
-from rewinddb.model.effect import Kind
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

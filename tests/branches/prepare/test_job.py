@@ -11,8 +11,8 @@ from rewinddb.branches.prepare.job import BranchPreparer, prepare_branch
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import PrepareBranch
 from rewinddb.model.documents import to_datum
-from rewinddb.model.effect import encode
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import encode
 from rewinddb.proxy.auth import make_credential
 from tests.branches.prepare.kit import Pipe, build
 from tests.storage.table_files import traces_of

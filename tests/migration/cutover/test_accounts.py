@@ -9,7 +9,7 @@ from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.proxy.auth import Credential
 from rewinddb.server.system_tables.table import system_table_uuid

@@ -37,8 +37,8 @@ from rewinddb.migration.replication.schema import read_only_reasons
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.users import current_grants
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
 from rewinddb.server.jobs.queue import Job, JobQueue

@@ -4,10 +4,10 @@ import pytest
 
 from rewinddb.migration.replication.local_copy import BATCH_ROWS, SCAN_ROWS, LocalCopy, RowWriter
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS
 from rewinddb.model.errors import Overloaded, RewindError
-from rewinddb.model.origin import Origin
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS
+from rewinddb.model.log.origin import Origin
+from rewinddb.model.log.packed_rows import pack_rows
 from tests.commit_kit import gate_before
 
 ORIGIN = Origin("", "db1", "copied from db1")

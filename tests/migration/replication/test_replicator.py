@@ -10,12 +10,12 @@ from rewinddb.migration.replication.documents import SOURCES, SourceDocument
 from rewinddb.migration.replication.replicator import LAGGING, Replicator
 from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd
-from rewinddb.model import datum as d
+from rewinddb.migration.row_digests import row_digest
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, expand_packed
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import pack_rows
-from rewinddb.model.row_digests import row_digest
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, expand_packed
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.values import datum as d
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.data.admission import WriteAdmission
 from tests.commit_kit import gate_before
 

@@ -10,7 +10,7 @@ from rewinddb.migration.replication.schema import SchemaSync, SourceIdentityChan
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableRef, TableSchema
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, Expiry, Unique, constraints_of
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.reql.execution.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
 

@@ -7,7 +7,7 @@ from rewinddb.migration.replication.documents import PAST_GAPS, REPLICATED_TABLE
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.sync_states import HEARTBEAT_INTERVAL_MS, MAX_PAST_GAPS, SyncStateRecorder
 from rewinddb.model.documents import put_effect
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from tests.server.jobs.kit import LateLog
 
 

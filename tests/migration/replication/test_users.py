@@ -7,7 +7,7 @@ from rewinddb.migration.replication.documents import REPLICATED_TABLES, stop_rep
 from rewinddb.migration.replication.users import user_effects
 from rewinddb.migration.replication.worker.messages import SourceCatalog
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.users import USERS, current_grants
 from rewinddb.proxy.auth import Credential
 from tests.user_documents import new_user, user_effect

@@ -20,8 +20,8 @@ from rewinddb.migration.restore_into.table_diff import diff_ranges
 from rewinddb.migration.restore_into.target_tables import tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection, TableName
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from rewinddb.server.system_tables import SystemTable
 from tests.backup.service.fake_server import FakeServer
 from tests.backup.vault_kit import OfflineVault

@@ -13,9 +13,9 @@ from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.migration.restore_into.vault_tables import RebuiltRows, rebuilt_tables
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.row_digests import row_digest
+from rewinddb.migration.row_digests import row_digest
 from rewinddb.model.selection import TableName
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.machine import Machine

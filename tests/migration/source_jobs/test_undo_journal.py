@@ -2,6 +2,7 @@
 
 import pytest
 
+from rewinddb.history.rules.undo_rules import Reverted, undo_row
 from rewinddb.migration.source_jobs.undo_journal import (
     REFUSED,
     SENT,
@@ -12,8 +13,7 @@ from rewinddb.migration.source_jobs.undo_journal import (
     build_history,
     version_digest,
 )
-from rewinddb.model import datum as d
-from rewinddb.model.undo_rules import Reverted, undo_row
+from rewinddb.model.values import datum as d
 
 
 def row(balance, **fields):

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from rewinddb.model.printing import json_text, number_text
 from rewinddb.model.rethinkdb.grisu import digits_of
+from rewinddb.model.values.printing import json_text, number_text
 from tests.model import reference_grisu
 
 decimals = st.builds(lambda digits, places: digits / 10.0**places, st.integers(1, 10**17), st.integers(0, 25))

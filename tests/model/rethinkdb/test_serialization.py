@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.rethinkdb.serialization import SerialReader, datum_bytes, varint_bytes
+from rewinddb.model.values.pseudo_binary import make_binary
 
 numbers = st.integers(-(2**53), 2**53) | st.floats(allow_nan=False, allow_infinity=False)
 binaries = st.binary(max_size=100).map(make_binary)

@@ -3,8 +3,8 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, encode_write_hook, from_func_term
+from rewinddb.model.values.pseudo_binary import make_binary
 from rewinddb.reql.syntax.ids import Term
 
 T, U = r.table("t"), r.table("u")

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.reql.context.env import PastData
 from rewinddb.reql.context.historical_permissions import (

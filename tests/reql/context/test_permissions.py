@@ -11,8 +11,8 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.users import SYSTEM_DB_UUID, UserGrants, current_grants
 from rewinddb.reql.context.permissions import MAX_CACHED_USERS, affects_permissions, apply_grant

@@ -7,10 +7,10 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import RqlQuery
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.memory_engine import MemoryEngine
 from tests.reql.conftest import LaggingWorld, SmallWorld
 

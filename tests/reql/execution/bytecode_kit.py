@@ -12,7 +12,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.pseudo_binary import make_binary
+from rewinddb.model.values.pseudo_binary import make_binary
 from rewinddb.reql.context.query_stats import QueryStats
 from rewinddb.reql.context.responses import Interrupted
 from rewinddb.reql.execution import evaluator

@@ -5,9 +5,9 @@ import re
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import receipts_in
 from rewinddb.model.errors import ErrorCode, ReqlCompileError, ReqlError, ReqlUserError
-from rewinddb.model.receipts import LIFETIME_S, MAX_RESULT_BYTES
+from rewinddb.model.log.effect import receipts_in
+from rewinddb.model.log.receipts import LIFETIME_S, MAX_RESULT_BYTES
 from rewinddb.server.data.receipt_cleanup import INTERVAL_TICKS, ReceiptExpiry
 from rewinddb.storage.engine import scan
 from rewinddb.storage.receipts import RECEIPT_RANGE

@@ -9,7 +9,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_SHOWN_BYTES, MAX_TEXT_BYTES
+from rewinddb.model.values.json_size import CHECK_JSON_SIZE, MAX_SHOWN_BYTES, MAX_TEXT_BYTES
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry)
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.compilation.index_functions import compile_function, index_values

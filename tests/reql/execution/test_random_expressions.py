@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder, RqlQuery
 
-from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlInternalError, ReqlNonExistenceError
+from rewinddb.model.values import order
 from tests.example_counts import examples
 from tests.reql.conftest import SmallWorld
 from tests.reql.reference import LogicError, NonExistenceError, Reference

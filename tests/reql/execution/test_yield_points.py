@@ -12,8 +12,9 @@ from types import SimpleNamespace
 import pytest
 from rethinkdb import r
 
-from rewinddb.model import datum, json_size, lazy_row, order, pacing, printing
+from rewinddb.model import pacing
 from rewinddb.model.rethinkdb import rapidjson
+from rewinddb.model.values import datum, json_size, lazy_row, order, printing
 from rewinddb.proxy.memory_relief import overflow_largest
 from rewinddb.reql.geo import clip, edges, shapes
 from rewinddb.reql.runtime.stored_values import Grouped

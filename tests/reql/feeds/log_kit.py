@@ -7,10 +7,10 @@ import orjson
 from twisted.internet.task import Clock
 
 from rewinddb.consensus.messages import Entry
-from rewinddb.model.effect import DELETE_ROW
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.env import PastData
 from rewinddb.reql.feeds.hub import FeedHub
 from tests.reql.conftest import SmallWorld

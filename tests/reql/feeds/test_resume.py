@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from rethinkdb import r
 
 from rewinddb.consensus.messages import Entry
-from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, Unfinished
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind, encode
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.feeds import old_rows, resumable, resume
 from tests.example_counts import examples
 from tests.reql.feeds.log_kit import FeedWorld, erase

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.context.index_suggestion import Bound, IndexSuggestion
 from rewinddb.reql.planner.text_advice import suggest_index

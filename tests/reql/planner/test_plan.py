@@ -5,8 +5,8 @@ import random
 import pytest
 from rethinkdb import r
 
-from rewinddb.model import order
 from rewinddb.model.errors import ReqlNonExistenceError
+from rewinddb.model.values import order
 from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.prefixes import literal_prefix
 from rewinddb.reql.planner.rewrites import Rule

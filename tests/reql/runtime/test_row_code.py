@@ -7,10 +7,10 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.model import keys
 from rewinddb.model.catalog import Index
-from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.values import keys
+from rewinddb.model.values.datum import dumps
 from rewinddb.reql.compilation.index_functions import compile_function, index_function
 from rewinddb.reql.runtime.row_code import MIN_ROWS, USE_FALLBACK, row_code
 from rewinddb.reql.runtime.values import Func, begin_row

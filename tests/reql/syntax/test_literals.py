@@ -5,7 +5,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from rewinddb.model import datum as d
+from rewinddb.model.values import datum as d
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import MIN_UNWALKED_MEMBERS, literal, literal_of_text
 

@@ -10,7 +10,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.log.origin import OriginReader
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_text import MAX_CHARACTERS, ShapeTexts, query_text
 from rewinddb.reql.syntax.shapes import lift

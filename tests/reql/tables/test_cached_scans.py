@@ -6,10 +6,10 @@ import orjson
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.tables import cached_scans
 from tests.memory_engine import MemoryEngine
 from tests.reql.conftest import SmallWorld

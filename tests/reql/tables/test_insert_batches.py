@@ -7,7 +7,7 @@ from typing import Any, Final
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.datum import loads
+from rewinddb.model.values.datum import loads
 from rewinddb.reql.context.responses import DeferredResponse
 from rewinddb.reql.execution import evaluator
 from tests.model.awkward_rows import random_value

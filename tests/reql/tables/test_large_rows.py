@@ -9,7 +9,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.model import datum, lazy_row
+from rewinddb.model.values import datum, lazy_row
 from rewinddb.reql.runtime import partial_decoding, row_code
 from rewinddb.reql.terms.joins import EqJoin
 from tests.model.awkward_rows import NAMES, random_object, random_path, random_row, random_value
@@ -153,7 +153,7 @@ def test_large_field_is_not_decoded(name, monkeypatch):
     world.run(T.index_create("n"))
     feeds = [world.open(query)[0] for query in (T.pluck("id", "n").changes(), T.changes(squash=True))]
     sizes, loads = [0], datum.loads
-    for module in ("model.datum", "model.lazy_row", "reql.terms.joins"):
+    for module in ("model.values.datum", "model.values.lazy_row", "reql.terms.joins"):
         monkeypatch.setattr(f"rewinddb.{module}.loads", lambda text: sizes.append(len(text)) or loads(text))
     kind, *_ = response(world, NARROW_QUERIES[name])
     for feed in feeds:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import ready_key

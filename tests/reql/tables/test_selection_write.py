@@ -5,10 +5,10 @@ from itertools import count
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect_types import DeleteRow
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlUserError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect_types import DeleteRow
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.data.admission import Shortage
 from tests.stepping_kit import OTHER, PAUSE, Server, T
 

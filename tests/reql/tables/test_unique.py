@@ -5,8 +5,8 @@ from random import Random
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.data import unique
 from rewinddb.storage.long_keys import MAX_KEY_BYTES
 from tests.stepping_kit import Server

@@ -6,9 +6,9 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW
 from rewinddb.model.errors import ReqlPermissionError
-from rewinddb.model.origin import OriginReader, QueryId
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW
+from rewinddb.model.log.origin import OriginReader, QueryId
 from rewinddb.reql.context.responses import DeferredResponse
 from rewinddb.reql.tables.row_writer import MAX_BATCH_ROWS
 from tests.reql.conftest import SmallWorld

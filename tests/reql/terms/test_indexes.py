@@ -3,8 +3,8 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.log.effect import Kind
 
 
 def test_renamed_index_is_usable_immediately(run, table):

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rethinkdb import r
 
-from rewinddb.model import datum as d
 from rewinddb.model.pacing import never_yield
+from rewinddb.model.values import datum as d
 from rewinddb.reql.terms.fields import FieldFunc
 from rewinddb.reql.terms.sorting import Sorter, SortKey, sort_pairwise, sort_rows
 

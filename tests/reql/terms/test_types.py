@@ -137,6 +137,6 @@ class TestCoerceToArrayAtRoot:
 
     def test_returns_stored_texts_without_decoding(self, world, monkeypatch):
         world.make_table("t", [{"id": at} for at in range(3)])
-        monkeypatch.setattr("rewinddb.model.datum.loads", None)
+        monkeypatch.setattr("rewinddb.model.values.datum.loads", None)
         answer = world.start(r.table("t").coerce_to("array"))
         assert (answer.kind, answer.items) == ("array", [b'{"id":0}', b'{"id":1}', b'{"id":2}'])

@@ -6,8 +6,8 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import fail, succeed
 
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlPermissionError, RewindError
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.alerts.documents import TARGETS
 from rewinddb.server.alerts.messages import AlertSource
 from rewinddb.server.alerts.service import AlertService, Duty

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from rewinddb.consensus.confchange import restore
 from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.cluster.members import (
     CAUGHT_UP_ENTRIES,
     LEARNER,

@@ -1,9 +1,9 @@
 """The collections that a new cluster drops or disables are named as the packages that own them name them."""
 
 from rewinddb.backup.service.documents import SCHEDULES, VAULTS
-from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.service.promised_images import PROMISED_IMAGES
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
+from rewinddb.history.erasure.member import PURGES
 from rewinddb.migration.replication.documents import (
     ACCOUNTS,
     ENDED_REPLICATION,

@@ -5,10 +5,10 @@ from unittest.mock import Mock
 
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.raftlog import Unreadable
-from rewinddb.model.effect import encode
-from rewinddb.model.log_clock import MS, SECOND
+from rewinddb.model.log.effect import encode
 from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.server.cluster.new_log import create_log
+from rewinddb.server.host.log_clock import MS, SECOND
 from rewinddb.server.host.log_time import CLOCK_FILE, LogTime
 from tests.platforms import needs_linux
 from tests.sim.clocks import Log, Memory

@@ -5,7 +5,7 @@ from typing import Any
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.cluster.members import LEARNER, Member
 from rewinddb.server.cluster.servers import cluster_servers, server_details
 from rewinddb.server.system_tables import ServerInfo

@@ -2,9 +2,9 @@
 
 from types import SimpleNamespace
 
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WritingQuery
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.values.keys import primary_key_bytes
 
 KEY, ROW = primary_key_bytes(7), b'{"id":7,"n":0}'
 QUERY = WritingQuery("admin", "", "a test")

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from greenlet import getcurrent, greenlet
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import PUT_ROW, Kind, decode
+from rewinddb.model.log.effect import PUT_ROW, Kind, decode
 from rewinddb.server.data.replica import Replica
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine

@@ -4,9 +4,9 @@ from itertools import combinations
 
 import pytest
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW
-from rewinddb.model.effect_types import DropDatabase, PutSystem
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW
+from rewinddb.model.log.effect_types import DropDatabase, PutSystem
 from rewinddb.server.data.admission import WriteHold
 from tests.commit_kit import commit, promise
 from tests.server.data.replica_fakes import ROW, Run, make_fake_replica

@@ -4,9 +4,9 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.documents import delete_effect, put_effect
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, RewindError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.commit import TableDropped
 from rewinddb.reql.context.row_check import ConstraintViolation
 from tests.server.data.kit import KEY, QUERY, ROW, put, put_all, put_packed, start, table_id

@@ -16,9 +16,9 @@ from twisted.internet.task import Clock
 
 from rewinddb.consensus.messages import Entry, EntryKind
 from rewinddb.consensus.raftlog import Unreadable
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, encode
 from rewinddb.model.errors import Overloaded, ReqlOpFailedError, ReqlPermissionError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Kind, encode
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.compilation.index_functions import index_function

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from twisted.internet.defer import execute
 
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.data.dropped_space import DELAY_S, INTERVAL_S, RETRY_S, DroppedSpaceCollector
 from rewinddb.storage.machine import Machine

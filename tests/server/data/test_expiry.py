@@ -3,9 +3,9 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import decode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
-from rewinddb.model.origin import EXPIRY_USER, OriginReader
+from rewinddb.model.log.effect import decode
+from rewinddb.model.log.origin import EXPIRY_USER, OriginReader
 from rewinddb.reql.context.disk import NO_DISK
 from rewinddb.server.cluster.new_log import copy_effects
 from rewinddb.server.data import expiry

@@ -9,9 +9,9 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import ReqlPermissionError, ReqlResourceLimitError, Unfinished
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import Kind, encode
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.responses import QueryContext
 from rewinddb.server.data.live import recording, run
 from rewinddb.server.data.live.query import LiveLimits

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import PUT_ROW
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.responses import Interrupted
 from tests.stepping_kit import Server, T
 

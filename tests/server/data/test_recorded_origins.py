@@ -2,10 +2,10 @@
 
 import pytest
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored
 from rewinddb.model.errors import Overloaded
-from rewinddb.model.origin import UNMARKED, Origin, OriginReader, QueryId, WritingQuery
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored
+from rewinddb.model.log.origin import UNMARKED, Origin, OriginReader, QueryId, WritingQuery
+from rewinddb.model.log.packed_rows import pack_rows
 from tests.commit_kit import commit, commit_later
 from tests.server.data.replica_fakes import Run, create, make_fake_replica
 

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, decode, decode_stored, with_rows
 from rewinddb.model.errors import LeadershipLost, NotLeader
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, decode, decode_stored, with_rows
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.server.data.admission import WriteHold
 from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica
 from tests.commit_kit import commit, commit_later, promise

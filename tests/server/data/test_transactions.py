@@ -5,7 +5,6 @@ from random import Random
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.effect import decode
 from rewinddb.model.errors import (
     ReqlCompileError,
     ReqlError,
@@ -16,7 +15,8 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     ReqlUserError,
 )
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.log.effect import decode
+from rewinddb.model.log.origin import OriginReader
 from rewinddb.server.data import read_set
 from rewinddb.server.data.transactions import FREE_ATTEMPTS
 from tests.stepping_kit import OTHER, PAUSE, Server, T, increment, serial_world

@@ -2,8 +2,8 @@
 
 import pytest
 
-from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
+from rewinddb.model.log.effect import PUT_ROW, Kind, encode
 from rewinddb.server.data.views import MAX_VIEWS, VIEW_IDLE_TIMEOUT_S, Views
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine

@@ -5,8 +5,8 @@ from unittest.mock import Mock
 import pytest
 
 from rewinddb.consensus.raftlog import Unreadable
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.model.errors import NotLeader, Overloaded
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.server.data.write_batch import MAX_BATCH_BYTES, MAX_BATCH_ROWS
 from tests.commit_kit import commit, commit_later, promise
 from tests.server.data.replica_fakes import ROW, Run, create, make_fake_replica

@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from rewinddb.model.effect import encode
-from rewinddb.model.effect_types import CreateDatabase, CreateTable, DropTable, PutRow, PutSystem
 from rewinddb.model.errors import StorageDamaged
+from rewinddb.model.log.effect import encode
+from rewinddb.model.log.effect_types import CreateDatabase, CreateTable, DropTable, PutRow, PutSystem
 from rewinddb.server.integrity import check
 from rewinddb.server.integrity.check import Check, CheckResult, CheckStorage, Damage
 from rewinddb.server.integrity.comparison import find_difference

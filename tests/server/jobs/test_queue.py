@@ -4,9 +4,9 @@ import pytest
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.catalog_changes import describe_change
 from rewinddb.model.documents import Collection, put_effect, replace, to_datum
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.model.log.catalog_changes import describe_change
 from rewinddb.server.jobs import queue as queue_module
 from rewinddb.server.jobs.documents import LogEvent, Timestamp, time_at
 from rewinddb.server.jobs.queue import (

@@ -9,8 +9,8 @@ from rethinkdb import r
 from twisted.internet.task import Clock
 
 from rewinddb.conf.settings import Settings
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.users import USERS, with_credential
 from rewinddb.proxy.auth import make_credential
 from rewinddb.proxy.clients import NO_PEER_PROCESSES

@@ -7,8 +7,8 @@ import pytest
 
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import Entry, EntryKind
-from rewinddb.model.effect import encode
 from rewinddb.model.errors import NoSpace, Overloaded, RewindError
+from rewinddb.model.log.effect import encode
 from rewinddb.server.readers.log_follower import LogFollower
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.machine import Machine

@@ -9,8 +9,8 @@ import orjson
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
 from rewinddb.model.errors import NotLeader, ReqlError, ReqlOpFailedError
+from rewinddb.model.log.catalog_changes import CHANGED, CREATED, DROPPED
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from tests.reql.conftest import SmallWorld

@@ -14,8 +14,8 @@ from rewinddb.backup.recovery.checks.verify import FILES, ROWS, verify
 from rewinddb.backup.vaults.format.sealing import Keyring, new_key
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents, list_segments, manifest_name
-from rewinddb.model.effect import PUT_ROW
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.chain_history import BASE, ChainHistory
 from tests.backup.vault_kit import OfflineVault, ThreadPool, corrupt_object, new_vault, no_progress

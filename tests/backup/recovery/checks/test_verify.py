@@ -32,9 +32,9 @@ from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.lifecycle.copying import copy_vault
 from rewinddb.backup.vaults.lifecycle.holds import hold, release
 from rewinddb.backup.vaults.planning.inventory import list_vault
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW
 from rewinddb.model.errors import BadSetting, DiskFull, RewindError, UnfitArchive
-from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW
+from rewinddb.model.log.packed_rows import encode_rows
 from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
@@ -136,7 +136,7 @@ def test_swapped_objects_are_found(vault, tmp_path):
 @pytest.mark.slow
 def test_correctly_sealed_wrong_rows_are_found_by_rebuilding(vault, tmp_path, history):
     from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
-    from rewinddb.model.effect import Kind, encode
+    from rewinddb.model.log.effect import Kind, encode
 
     images = list_contents(vault).images
     index = images[-1].log_index

@@ -7,21 +7,21 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
-from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories, read_row_histories
-from rewinddb.backup.recovery.queries.undo_targets import UndoFilter
-from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.vaults.format.access import VaultRef, parse_access
-from rewinddb.model.clock_steps import ClockStep
-from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import PutSystem
+from rewinddb.history.queries.activity import FindActivity, find_activity
+from rewinddb.history.queries.row_histories import ReadRowHistories, read_row_histories
+from rewinddb.history.queries.undo_targets import UndoFilter
+from rewinddb.history.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.model.erasure import ErasedTable, Erasure, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.key_hashes import key_hash
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery, catalog_mark
+from rewinddb.model.log.clock_steps import ClockStep
+from rewinddb.model.log.effect import Effect
+from rewinddb.model.log.effect_types import PutSystem
+from rewinddb.model.log.origin import OriginMarks, QueryId, WritingQuery, catalog_mark
 from rewinddb.model.selection import TableName
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.history_requests import as_json
 from tests.backup.scripted_history import (
     RecordingPipe,

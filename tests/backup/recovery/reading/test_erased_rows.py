@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.recovery.queries.diff import compare
 from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.restore.rebuild import rebuild
@@ -17,10 +16,11 @@ from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.sealing import Keyring, UnknownKey, new_key
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.lifecycle.copying import copy_vault
-from rewinddb.model.effect import DELETE_ROW, Kind
+from rewinddb.history.queries.diff import compare
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.random_history import CLUSTER, SETTINGS, History, random_history, rows_in

@@ -7,7 +7,6 @@ import pytest
 from rewinddb.backup.recovery.checks.drill import drill
 from rewinddb.backup.recovery.checks.verify import FILES
 from rewinddb.backup.recovery.checks.verify_history import verify_history
-from rewinddb.backup.recovery.queries.versions import document_versions
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
@@ -20,11 +19,12 @@ from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap
 from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET
 from rewinddb.backup.vaults.planning.successors import cluster_location
+from rewinddb.history.queries.versions import document_versions
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
 from rewinddb.model.succession import Ancestry
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.history_requests import read_catalog
 from tests.backup.scripted_history import ScriptedHistory, ignore_progress, make_table, put_row, row_of, second
 from tests.backup.vault_kit import OfflineVault

@@ -9,8 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.backup.recovery.queries.diff import compare
-from rewinddb.backup.recovery.queries.versions import CHANGED, CREATED, DELETED, DROPPED, EXISTED, document_versions
 from rewinddb.backup.recovery.reading.history import (
     local_history,
     vault_history,
@@ -33,11 +31,13 @@ from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import UNMARKED, WritingQuery
+from rewinddb.history.queries.diff import compare
+from rewinddb.history.queries.versions import CHANGED, CREATED, DELETED, DROPPED, EXISTED, document_versions
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
+from rewinddb.model.log.origin import UNMARKED, WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.selection import TableName
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.history_requests import as_json, diff_targets, log_info, read_tables
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_histories, random_history

@@ -8,7 +8,7 @@ import pytest
 from rewinddb.backup.recovery.reading.checkpoints import rename_for_deletion
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows, VaultRows
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.scripted_history import ScriptedHistory, drop_table, ignore_progress, make_table, put_row, row_of
 from tests.backup.vault_kit import OfflineVault

@@ -22,15 +22,15 @@ from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.log.clock_steps import ClockStep
 from tests.backup.faults import at_operation, make_faulty
 from tests.backup.history_requests import log_info
 from tests.backup.plain_source import ComputedLog
 from tests.backup.random_history import CLUSTER
-from tests.backup.recovery.queries.kit import Server
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
 from tests.backup.vault_kit import OfflineVault
+from tests.history.queries.kit import Server
 
 IMAGE = 20  # the log index of the base backup
 

@@ -19,13 +19,12 @@ from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, e
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.query_summaries import QueryRecorder
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS, rows_of
-from rewinddb.model import origin
-from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
+from rewinddb.model.log import origin
+from rewinddb.model.log.effect import Effect, Kind
+from rewinddb.model.log.origin import QueryId, WritingQuery, catalog_mark
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.history_requests import diff_targets, find_versions, log_info, read_catalog, read_tables
-from tests.backup.recovery.queries.kit import read as read_histories
 from tests.backup.recovery.reading.filter_kit import add_local_filters, add_vault_filters, damaged
 from tests.backup.scripted_history import (
     HIDDEN,
@@ -40,6 +39,7 @@ from tests.backup.scripted_history import (
     rename_table,
     second,
 )
+from tests.history.queries.kit import read as read_histories
 
 KEYS = 40
 PADDED = [json.dumps(str(value) * 1000) for value in range(3)]  # so that the WAL has several segments

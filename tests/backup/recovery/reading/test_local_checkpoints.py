@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.recovery.queries.versions import CREATED, EXISTED, document_versions
 from rewinddb.backup.recovery.reading.checkpoints import (
     Checkpoint,
     CheckpointDeleted,
@@ -23,8 +22,9 @@ from rewinddb.backup.recovery.restore.row_chunks import table_chunks
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.history.queries.versions import CREATED, EXISTED, document_versions
 from rewinddb.model.selection import TableName
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql import terms as _terms  # noqa: F401  (the terms come before what compiles them
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.checkpoint_reader import CheckpointReader

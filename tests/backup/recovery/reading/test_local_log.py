@@ -15,7 +15,7 @@ from rewinddb.backup.recovery.reading.history import local_history
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment
 from rewinddb.backup.vaults.format.manifest import LOG_START
 from rewinddb.backup.vaults.format.plan import IdleMark, LogGap, StopPoint
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
 from tests.backup.scripted_history import ScriptedHistory, drop_table, make_table, put_row

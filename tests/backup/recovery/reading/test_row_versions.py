@@ -8,8 +8,8 @@ from rewinddb.backup.recovery.reading import key_sorter, row_versions
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
 from rewinddb.backup.recovery.reading.row_versions import TableFamily, VersionReader
 from rewinddb.backup.recovery.reading.row_writes import InPlaceRestore, Write, write_position
-from rewinddb.model.effect import payload_row_changes
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.log.effect import payload_row_changes
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,

@@ -9,7 +9,7 @@ import pytest
 from rewinddb.backup.recovery.reading import spill
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.log.origin import WritingQuery
 from tests.backup.history_requests import read_row_histories, read_tables
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, delete_row, put_row, row_of
 

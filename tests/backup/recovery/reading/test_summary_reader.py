@@ -7,23 +7,23 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from rewinddb.backup.recovery.queries import largest_groups, variant_records, write_groups, write_series, write_variants
-from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
-from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading import local_filters, summary_reader
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.local_log import LocalLog
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults.format import key_filters, query_summaries
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
-from rewinddb.model.effect_types import PutSystem
-from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery
+from rewinddb.history.queries import largest_groups, variant_records, write_groups, write_series, write_variants
+from rewinddb.history.queries.activity import FindActivity, find_activity
+from rewinddb.history.queries.write_search import FindWrites, WritesFilter, find_writes
+from rewinddb.model.log.effect_types import PutSystem
+from rewinddb.model.log.origin import OriginMarks, QueryId, WritingQuery
 from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.history_requests import log_info, source_of
-from tests.backup.recovery.queries.kit import read as read_histories
 from tests.backup.recovery.reading.filter_kit import add_local_filters, add_vault_filters, damaged
 from tests.backup.recovery.reading.random_traffic import RandomTraffic
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
+from tests.history.queries.kit import read as read_histories
 
 EVER = {"from_ms": 0, "to_ms": 1 << 42}
 
@@ -190,7 +190,7 @@ def test_undo_says_where_its_search_ends(tmp_path: Path, monkeypatch: pytest.Mon
         assert (before["rows"], before["searched_to"]) == (9, searched_to)
     past.image(30)
     past.damage(past.ship((1, 30), (31, 90))[0])
-    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 1)
+    monkeypatch.setattr("rewinddb.model.log.origin.WINDOW_ENTRIES", 1)
     found = read_histories(tmp_path, None, QueryId(40), vault=past.access).events["targets"]
     assert (found["before"]["searched_to"], found["after"]["searched_to"]) == (second(40), None)
 

@@ -13,7 +13,7 @@ from rewinddb.backup.recovery.reading.row_writes import TouchedKeys, write_posit
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.sweeps import SoleWrites, SweepFinder, SweepReader
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, encode
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, encode
 
 TABLES = {table_id: TableFamily.of(table_id) for table_id in (1, 2)}
 

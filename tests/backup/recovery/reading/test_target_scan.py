@@ -13,7 +13,7 @@ from rewinddb.backup.recovery.reading.target_scan import (
     touching,
 )
 from rewinddb.backup.vaults.format.row_filter import rows_of
-from rewinddb.model.effect import Kind
+from rewinddb.model.log.effect import Kind
 from rewinddb.model.selection import parse_name
 from tests.backup.scripted_history import (
     HIDDEN,

@@ -1,8 +1,8 @@
 """Decodes the chunks of a restore."""
 
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk
-from rewinddb.model.packed_rows import decode_rows as rows_in_plain
-from rewinddb.model.packed_rows import unpack_rows
+from rewinddb.model.log.packed_rows import decode_rows as rows_in_plain
+from rewinddb.model.log.packed_rows import unpack_rows
 
 
 def rows_in(chunks: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:

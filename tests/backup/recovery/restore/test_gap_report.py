@@ -9,7 +9,7 @@ from rewinddb.backup.recovery.restore.gap_report import LOOKAHEAD_MS, gaps_at_re
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, ReplicationGaps
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.log.effect import Effect, Kind
 from tests.backup.history_requests import diff_targets, read_catalog, read_tables
 from tests.backup.plain_source import ComputedLog
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, drop_table, put_row, second

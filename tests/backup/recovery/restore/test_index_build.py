@@ -16,9 +16,9 @@ from rethinkdb.ast import Func, ReQLEncoder
 from rewinddb.backup.recovery.restore import index_files
 from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.backup.recovery.restore.index_files import BuildLimits, write_index_files
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.errors import NoSpace, Overloaded
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import ready_key

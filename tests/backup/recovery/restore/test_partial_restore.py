@@ -19,8 +19,8 @@ from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import PUT_ROW, Effect, Kind
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW, Effect, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.random_history import History
 from tests.backup.scripted_history import (

@@ -19,10 +19,10 @@ from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset,
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import DiskFull, UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW, Kind
 from rewinddb.model.selection import TableName, parse_name
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.plain_source import vault_source

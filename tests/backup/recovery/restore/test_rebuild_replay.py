@@ -13,8 +13,10 @@ from rewinddb.backup.recovery.restore import rebuild
 from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
 from rewinddb.backup.recovery.restore.rebuild import LogReplay
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.model.effect import decode_stored, encode, payload_row_changes, row_changes
-from rewinddb.model.effect_types import (
+from rewinddb.model.erasure import Erasure, ErasureList, KeyDigests
+from rewinddb.model.errors import Corrupt, Overloaded
+from rewinddb.model.log.effect import decode_stored, encode, payload_row_changes, row_changes
+from rewinddb.model.log.effect_types import (
     AlterTable,
     CreateDatabase,
     CreateIndex,
@@ -24,9 +26,7 @@ from rewinddb.model.effect_types import (
     PutSystem,
     SingleRowEffect,
 )
-from rewinddb.model.erasure import Erasure, ErasureList, KeyDigests
-from rewinddb.model.errors import Corrupt, Overloaded
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql import terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.engine import WriteSet, scan

@@ -19,9 +19,9 @@ from rewinddb.backup.vaults.format.sealing import Keyring, new_key
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import PUT_ROW, Effect, Kind
 from rewinddb.model.errors import Overloaded, UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW, Effect, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

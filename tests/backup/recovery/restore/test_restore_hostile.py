@@ -34,11 +34,11 @@ from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import MAGIC, NO_KEY, VERSION, ZSTD, _hash, digest
 from rewinddb.backup.vaults.format.vault_contents import is_stored_as, list_contents
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind
-from rewinddb.model.effect import encode as encode_batch
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.log.effect import encode as encode_batch
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.history_requests import read_tables
 from tests.backup.plain_source import vault_source
 from tests.backup.scripted_history import RecordingPipe, ignore_progress

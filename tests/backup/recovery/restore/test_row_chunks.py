@@ -25,11 +25,11 @@ from rewinddb.backup.vaults.format.sealing import Keyring, new_key, open_sealed
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import compress_rows
+from rewinddb.model.log.effect import PUT_ROW, Kind
+from rewinddb.model.log.packed_rows import compress_rows
 from rewinddb.model.selection import TableName
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_histories
 from tests.backup.recovery.restore.chunk_kit import rows_in

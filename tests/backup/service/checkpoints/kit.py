@@ -11,8 +11,8 @@ from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointClocks, CheckpointLimits, CheckpointManager
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
-from rewinddb.model.effect import PUT_ROW, Kind, encode
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW, Kind, encode
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.host.log_time import newest_timestamp_ms
 from rewinddb.storage.engine import WriteSet

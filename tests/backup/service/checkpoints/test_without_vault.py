@@ -3,7 +3,7 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 HOUR_MS = 3_600_000

@@ -12,8 +12,8 @@ from rewinddb.backup.service.images.image_servers import MEMBER_TIMEOUT_S, Image
 from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S
 from rewinddb.backup.service.images.messages import ImageOutcome
 from rewinddb.model.documents import Collection, replace
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
+from rewinddb.model.log.effect import Kind
 from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING
 from tests.backup.service.images.kit import LABEL, CaptureServer, complete, open_vault, report_rows
 from tests.backup.service.kit import backup_job, outcome_of, stored_image

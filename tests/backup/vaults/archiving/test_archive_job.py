@@ -30,8 +30,8 @@ from rewinddb.backup.vaults.format.sealing import Keyring, UnknownKey, key_id, n
 from rewinddb.backup.vaults.format.vault_contents import list_contents, list_marks, list_segments
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry
-from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import encode
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
 from tests.backup.vault_kit import InlineExecutor, OfflineVault, new_vault, put_segment
 

@@ -27,7 +27,7 @@ from rewinddb.backup.vaults.format.sealing import Keyring, new_key
 from rewinddb.backup.vaults.format.segment_ranges import group_by_cover
 from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.backup.vaults.planning.inventory import ListedLog, VaultListing
-from rewinddb.model.effect import encode
+from rewinddb.model.log.effect import encode
 from tests.backup.faults import Killed
 from tests.backup.plain_source import read_entries
 from tests.backup.vault_kit import image_at

@@ -28,9 +28,9 @@ from rewinddb.backup.vaults.format.vault_contents import (
     read_segment,
     record_expired_index,
 )
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, encode
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, encode
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.wal.log_tail import EntriesGone, Known
 from rewinddb.wal.record import Kind, Record
 from tests.backup.faults import READS, WRITES, Killed, at_operation, make_faulty

@@ -31,8 +31,8 @@ from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_con
 from rewinddb.backup.vaults.planning.history_choice import AmbiguousHistory, common_prefix, history_at, select_history
 from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import encode as encode_batch
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import encode as encode_batch
 from rewinddb.wal.log_tail import Known
 from rewinddb.wal.record import Kind, Record
 from tests.backup.vault_kit import OfflineVault, image_at, segment_name

@@ -9,8 +9,8 @@ from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import list_segments, read_segment
 from rewinddb.backup.vaults.lifecycle.copying import copy_vault
-from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.effect import encode
 from tests.backup.faults import make_faulty
 from tests.backup.plain_source import read_entries
 from tests.backup.vault_kit import (

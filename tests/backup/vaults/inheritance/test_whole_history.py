@@ -19,8 +19,8 @@ from rewinddb.backup.vaults.inheritance.spreading import spread_claim
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy
 from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster
 from rewinddb.backup.vaults.planning.successors import ancestry_in, cluster_location
-from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Ancestry, ArchiveEnd
+from rewinddb.model.text.formatting import format_time
 from tests.backup.family_kit import A, B, C, D, first  # noqa: F401  (a fixture)
 from tests.backup.vault_kit import OfflineVault, no_progress
 

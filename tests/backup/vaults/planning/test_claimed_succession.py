@@ -8,8 +8,8 @@ from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.successors import cluster_location, read_lineage
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
-from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Ancestry
+from rewinddb.model.text.formatting import format_time
 from tests.backup.vault_kit import OfflineVault, put_image, put_segment
 
 A, B, C, D = "aaaaaaaa-1", "bbbbbbbb-2", "cccccccc-3", "dddddddd-4"

@@ -17,9 +17,9 @@ from rewinddb.backup.vaults.planning.clock_jumps import (
     remove_jumps,
     resolve_time,
 )
-from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep
-from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.log.clock_steps import CLOCK_STEPS, ClockStep
+from rewinddb.model.log.effect import Effect, Kind, encode
 from tests.backup.plain_source import ComputedLog
 
 SECOND = 1000

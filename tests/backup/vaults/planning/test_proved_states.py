@@ -7,7 +7,7 @@ from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.recovery.restore.gap_report import judge_tables
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, LOOKAHEAD_MS
 from rewinddb.model.documents import delete_effect, put_effect
-from rewinddb.model.formatting import format_time
+from rewinddb.model.text.formatting import format_time
 from tests.backup.scripted_history import ScriptedHistory, drop_table, put_row
 
 PROVED = None

@@ -26,12 +26,12 @@ from rewinddb.backup.vaults.planning.recovery_target import (
     resolve_stop,
 )
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import BadSetting, UnfitArchive
-from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import WritingQuery, catalog_mark
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.log.origin import WritingQuery, catalog_mark
+from rewinddb.model.log.packed_rows import pack_rows
 from rewinddb.model.selection import TableName
+from rewinddb.model.text.formatting import format_time
 from tests.backup.plain_source import ComputedLog
 
 NOON_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z

@@ -18,8 +18,8 @@ from rewinddb.backup.vaults.planning.replication_gaps import (
     gaps_field,
 )
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import PUT_ROW, Kind
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.log.effect import PUT_ROW, Kind
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.backup.history_requests import diff_targets, find_versions, read_catalog, read_tables
 from tests.backup.random_history import CLUSTER, History
 from tests.backup.vault_kit import OfflineVault

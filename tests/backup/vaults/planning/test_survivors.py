@@ -4,7 +4,7 @@
 import pytest
 
 from rewinddb.backup.vaults.planning.successors import claim_location, cluster_location, own_archive
-from rewinddb.model.effect_types import DeleteSystem
+from rewinddb.model.log.effect_types import DeleteSystem
 from rewinddb.model.succession import Ancestry, Succession
 from tests.backup.family_kit import A, B, C, first  # noqa: F401
 from tests.backup.vault_kit import OfflineVault

@@ -11,8 +11,8 @@ from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault_contents import list_segments, mark_name
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.planning.vault_time import listing_end_ms, log_end_ms, with_corrected_times
-from rewinddb.model.clock_steps import ClockStep, step_effects
-from rewinddb.model.effect import encode as batch
+from rewinddb.model.log.clock_steps import ClockStep, step_effects
+from rewinddb.model.log.effect import encode as batch
 from tests.backup.vault_kit import OfflineVault, image_at, new_vault
 
 NOW_MS = 20_000 * DAY_MS

@@ -12,8 +12,8 @@ from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, is_sch
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
 from rewinddb.migration.cutover.worker.write_block import is_blocked
 from rewinddb.model import users
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.log.effect import Kind
 from rewinddb.proxy.auth import Credential
 from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.reql.conftest import SmallWorld

@@ -6,7 +6,7 @@ import queue
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadRange
 from rewinddb.migration.replication.worker.messages import ReadFailed, ReplicationEvent, TableSchema
 from rewinddb.migration.replication.worker.outbox import EventOutbox
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.jobs.messages import encode_line, from_wire
 
 WAIT_S = 20

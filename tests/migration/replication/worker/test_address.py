@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.migration.replication.worker.address import SourceAddress, parse_address, replication_origin
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.origin import Origin
+from rewinddb.model.log.origin import Origin
 
 
 @pytest.mark.parametrize(

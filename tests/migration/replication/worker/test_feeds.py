@@ -29,7 +29,7 @@ from rewinddb.migration.replication.worker.messages import (
     TableSchema,
 )
 from rewinddb.migration.replication.worker.outbox import EventOutbox, unpack_changes
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.migration.replication.worker.kit import schema_of
 from tests.whole_server import in_thread, whole_server
 

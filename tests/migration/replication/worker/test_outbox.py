@@ -16,8 +16,8 @@ from rewinddb.migration.replication.worker.outbox import (
     stored_row,
     unpack_changes,
 )
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import unpack_rows
+from rewinddb.model.log.packed_rows import unpack_rows
+from rewinddb.model.values.keys import primary_key_bytes
 from tests.migration.replication.worker.kit import key_range
 
 READ = Read("t", 1, is_comparison=False, request=key_range())

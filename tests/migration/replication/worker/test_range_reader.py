@@ -22,7 +22,7 @@ from rewinddb.migration.replication.worker.pacing import THROTTLED_BATCH_ROWS
 from rewinddb.migration.replication.worker.range_reader import RETHINKDB_CPU_SHARDS, RangeReader
 from rewinddb.migration.replication.worker.throttle import MIN_SAMPLES
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.values.keys import key_from_bytes
 from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.migration.replication.worker.kit import WAIT_S, Events, fetch, key_range, range_end
 

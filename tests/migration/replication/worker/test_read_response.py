@@ -8,8 +8,8 @@ from rewinddb.migration.replication.worker import range_reader
 from rewinddb.migration.replication.worker.messages import Read, ReadItems, RowBlock
 from rewinddb.migration.replication.worker.outbox import BLOCK_BYTES, CHUNK_ROWS, EventOutbox, unpack_read_items
 from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.packed_rows import unpack_rows
+from rewinddb.model.log.packed_rows import unpack_rows
+from rewinddb.model.values.keys import key_from_bytes
 from tests.migration.replication.worker.kit import fetch, key_range
 
 READY = b'{"state":"ready"}'

@@ -28,9 +28,9 @@ from rewinddb.migration.replication.worker.messages import (
 from rewinddb.migration.replication.worker.outbox import unpack_read_items
 from rewinddb.migration.replication.worker.pacing import RATE_LIMITED_BATCHES_PER_S, THROTTLED_BATCH_ROWS
 from rewinddb.migration.replication.worker.range_reader import RETHINKDB_CPU_SHARDS, RangeReader
-from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.packed_rows import unpack_rows
-from rewinddb.model.row_digests import row_digest
+from rewinddb.migration.row_digests import row_digest
+from rewinddb.model.log.packed_rows import unpack_rows
+from rewinddb.model.values.keys import key_from_bytes
 from tests.migration.replication.worker.kit import Events, fetch, key_range, range_end, schema_of
 from tests.whole_server import in_thread, whole_server
 

@@ -7,10 +7,10 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model import provenance
-from rewinddb.model.effect_types import AlterTable, PutRows, RenameDatabase
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
-from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.log.effect_types import AlterTable, PutRows, RenameDatabase
+from rewinddb.model.log.packed_rows import pack_rows
+from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from rewinddb.reql.feeds.change_stream import entries
 from rewinddb.reql.feeds.change_stream.registry import BUSY_POLL_S, TICK_S, StreamRegistry
 from tests.reql.feeds.change_stream.mirror import apply, clone

@@ -79,8 +79,8 @@ def hold_erasures(module):
 
 CONSTANTS = {}
 CHANGES = {
-    "rewinddb.backup.service.restore.row_rewrite": hold_restores,
-    "rewinddb.backup.service.restore.writing": hold_copies,
-    "rewinddb.backup.service.undo.writing": hold_undos,
-    "rewinddb.backup.service.erasure.runner": hold_erasures,
+    "rewinddb.history.restore.row_rewrite": hold_restores,
+    "rewinddb.history.restore.writing": hold_copies,
+    "rewinddb.history.undo.writing": hold_undos,
+    "rewinddb.history.erasure.runner": hold_erasures,
 }

@@ -14,4 +14,4 @@ def release_first(module):
 
 
 CONSTANTS = {}
-CHANGES = {"rewinddb.backup.service.restore.writing": release_first}
+CHANGES = {"rewinddb.history.restore.writing": release_first}

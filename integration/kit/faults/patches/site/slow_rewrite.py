@@ -14,4 +14,4 @@ def wait_after_batches(module):
 
 
 CONSTANTS = {}
-CHANGES = {"rewinddb.backup.service.restore.row_rewrite": wait_after_batches}
+CHANGES = {"rewinddb.history.restore.row_rewrite": wait_after_batches}

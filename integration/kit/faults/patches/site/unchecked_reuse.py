@@ -13,4 +13,4 @@ def skip_last_check(module):
 
 
 CONSTANTS = {}
-CHANGES = {"rewinddb.backup.service.restore.writing": skip_last_check}
+CHANGES = {"rewinddb.history.restore.writing": skip_last_check}

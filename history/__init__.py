@@ -1,0 +1,1 @@
+"""The past of a running server: queries on it, undo, restores in place and erasure. See DESIGN.md."""

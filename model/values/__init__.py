@@ -1,0 +1,1 @@
+"""ReQL values: their types, order, keys, JSON text and pseudo-types."""
