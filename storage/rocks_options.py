@@ -25,9 +25,7 @@ SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and f
 MAX_MANIFEST_BYTES: Final = 4 << 20  # enough to list 20,000 files; see `wiping._renew_manifest`
 RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
 MAX_RECENT_BYTES: Final = 512 << 20
-LAZY_ROWS_SHARE: Final = (
-    16  # 1/N of the main engine's cache is for large rows with their offsets (`model/values/lazy_row`)
-)
+LAZY_ROWS_SHARE: Final = 16  # 1/N of the main engine's cache is for large rows with their offsets (`lazy_row`)
 MAX_LAZY_ROWS_BYTES: Final = 64 << 20
 COLUMNS_SHARE: Final = 8  # `column_cache` may borrow 1/N of the main engine's cache from its block cache
 BUFFER_SHARE: Final = 4  # 1/N of a large cache is for `cache_buffer`, which then also holds rows

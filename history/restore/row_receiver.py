@@ -5,7 +5,7 @@
     result   the worker's final result
 
 Chunks are consumed in order, and a worker's error is raised after them, so the fiber always ends. The worker sends each
-chunk compressed and uncompressed (`recovery/restore/chunk_transfer`). The two are not compared, since the worker is
+chunk compressed and uncompressed (`backup/recovery/restore/chunk_transfer`). The two are not compared: the worker is
 this server's own code.
 """
 
