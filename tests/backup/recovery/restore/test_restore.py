@@ -218,7 +218,7 @@ def test_restore_retries_on_write_stall(tmp_path: Path, monkeypatch: pytest.Monk
             raise Overloaded("the storage engine is behind with its compactions")
         write(engine, changes, applied_index)
 
-    monkeypatch.setattr("rewinddb.backup.recovery.restore.rebuild.STALL_RETRY_S", 0)
+    monkeypatch.setattr("rewinddb.storage.rocks.STALL_RETRY_S", 0)
     with monkeypatch.context() as patch:
         patch.setattr(RocksEngine, "write", stalling)
         reached, machine = restored(vault, StopPoint(newest=True), tmp_path / "newest")
