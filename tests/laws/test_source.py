@@ -238,7 +238,7 @@ def test_imports_are_declared_dependencies(files, extras):
     ]
     declared = {re.split(r"[\[<>=;! ]", line)[0].lower().replace("_", "-") for line in lines}
     declared.add("boto3")  # moto installs a compatible version; declaring it makes pip's resolution fail
-    declared.add("google")  # the namespace of gcsfs's own libraries, whose tokens the tests of that store replace
+    declared |= {"google", "google-auth"}  # gcsfs installs it. Without that extra, only the module's name is known
     own = {"rewinddb", "tests", "integration", "benchmarks"}
     homes = packages_distributions()
     found = set()

@@ -111,7 +111,7 @@ class StallingEngine(RocksEngine):
 @pytest.mark.parametrize("seed", range(10))
 def test_replay_equals_applying_each_entry(tmp_path, monkeypatch, seed, maintains_indexes):
     rng = random.Random(seed)
-    monkeypatch.setattr(rebuild, "STALL_RETRY_S", 0)
+    monkeypatch.setattr("rewinddb.storage.rocks.STALL_RETRY_S", 0)
     keys = KeyDigests.of("secret", map(primary_key_bytes, (1, 2, 77)))
     erasure = Erasure(id="e", name="a", cluster_id="c", log_index=300, tables=((1, "t1"), (2, "t2")), keys=keys)
     entries = list(hide_in_entries(ErasureList([erasure]), as_entries(random_batches(rng, 600))))
