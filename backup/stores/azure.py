@@ -11,6 +11,7 @@ from rewinddb.backup.stores.failures import http_answer, is_not_found
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 from rewinddb.backup.stores.store import ArchivedSize
 
+MAX_SINGLE_PUT_BYTES: Final = 64 << 20  # a larger object takes a request for each block, and one to commit them
 _DIRECTORY_FLAGS: Final = frozenset({"hdi_isfolder", "is_directory"})  # of a hierarchical namespace, and of adlfs
 
 
@@ -28,6 +29,7 @@ class AzureStore(BucketStore):
         use_own_tls_context()
         fs = open_fs({"connection_timeout": deadlines.SILENCE_S, "read_timeout": deadlines.SILENCE_S, **options})
         fs.service_client._config.retry_policy.total_retries = 0  # adlfs has no option for it
+        fs.service_client._config.max_single_put_size = MAX_SINGLE_PUT_BYTES
         return fs
 
     def size(self, path: str) -> int | None:

@@ -63,7 +63,8 @@ class Handler(BaseHTTPRequestHandler):
             if fault == "silence in the headers":
                 self.wfile.write(b"HTTP/1.1 200 OK\r\n")
             elif fault == "silence in the response":
-                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\nContent-Range: bytes 0-8/9\r\n\r\n<")
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: application/xml\r\n")
+                self.wfile.write(b"Content-Length: 9\r\nContent-Range: bytes 0-8/9\r\n\r\n<")
             bucket.has_ended.wait()
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = serve
