@@ -91,7 +91,7 @@ def test_demoted_cluster_serves_only_reads_and_administration_until_it_is_promot
 def test_query_that_has_begun_to_write_ends_as_indeterminate(primary):
     conn = primary.connect()
     demotion = SYSTEM.table("role_changes").insert({"action": "demote", "wait": True})
-    with pytest.raises(ReqlOpIndeterminateError, match="earlier writes"):
+    with pytest.raises(ReqlOpIndeterminateError, match="already written"):
         TABLE.insert({"id": 1}).do(lambda _: demotion).do(lambda _: TABLE.insert({"id": 2})).run(conn)
     assert list(TABLE["id"].run(conn)) == [1]
 

@@ -118,5 +118,5 @@ def test_installed_unit_of_0_8_works_and_its_private_directory_is_no_protection(
     warning = "The vault main is in the service's private temporary directory, and will be deleted"
     assert warning in run_cli("vault", "add", "main", "/var/tmp/backups", service.address).stderr
     run_cli("backup", service.address)
-    assert f"Warning: {warning}" in run_cli("status", service.address).stdout
+    assert f"Critical: {warning}" in run_cli("status", service.address, expect=1).stdout
     assert (service.systemctl("stop"), service.show("Result")) == (0, "success")

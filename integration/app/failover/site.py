@@ -64,7 +64,7 @@ class Site(AgingCluster):
         if error is None:
             self.written.add(key)
             return "written"
-        if "read-only" in error and "earlier writes" not in error:
+        if "read-only" in error and "already written" not in error:
             self.doubtful.discard(key)
             return "refused"
         return "failed"

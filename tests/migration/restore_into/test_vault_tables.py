@@ -14,6 +14,7 @@ from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.migration.restore_into.vault_tables import RebuiltRows, rebuilt_tables
 from rewinddb.migration.row_digests import row_digest
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.selection import TableName
 from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.compilation.index_functions import index_function
@@ -119,7 +120,7 @@ def test_recovery_target_is_served_from_a_temporary_copy(source, tmp_path, monke
     scratch.mkdir()
     place = PointInTimeOptions(4711, "127.0.0.9", scratch)
     moment = planned(source)
-    assert serve_point_in_time(moment, place, nothing, lambda: 5, made.append) == 7
+    assert serve_point_in_time(moment, Catalog(), place, nothing, lambda: 5, made.append) == 7
     [daemon] = served
     settings = daemon.settings
     assert (settings.driver.port, settings.driver.address, settings.http.enabled) == (4711, "127.0.0.9", False)
