@@ -76,7 +76,8 @@ def status(**flags: Any) -> None:
         lines += ["", *format_table(PROCESS_COLUMNS, map(_process_cells, processes))]
     notes = [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
     notes += [*format_kept_tables(kept_tables(members)), *format_held_history(members), *format_storage(members)]
-    notes += [f"Warning: {warning}" for warning in warnings]
+    described = {issue["description"] for issue in issues or ()}
+    notes += [f"Warning: {warning}" for warning in warnings if warning not in described]
     lines += wrap_prose([*notes, *problems], terminal_width())
     is_healthy = not problems and not any(issue["critical"] for issue in issues or ())
     output.done([*lines, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
