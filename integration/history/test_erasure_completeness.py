@@ -28,8 +28,8 @@ def create(conn, *keys, name="t"):
 def test_typed_key_means_the_reading_that_has_versions(start):
     server = start()
     create(conn := server.connect(), "1", 2, 3, "3", 4, "4")
-    assert "no version of the key 9" in erase(server, "1", "9", expect=1).stderr
-    advice = " ".join(erase(server, "1", "3", expect=1).stderr.split()).split("Write ")[1]
+    assert "no version of the key 9" in erase(server, "9", expect=1).stderr
+    advice = " ".join(erase(server, "3", expect=1).stderr.split()).split("Write ")[1]
     assert TABLE.count().run(conn) == 6
     as_string, _, _, _, _, other, *_ = shlex.split(advice)
     for _ in range(2):
@@ -43,8 +43,8 @@ def test_restore_reads_a_typed_key_in_the_same_way(start):
     restore = "restore", "--to", moment(conn), "-i", "test.t", "-c", f"127.0.0.1:{server.port}"
     TABLE.delete().run(conn)
     run_cli(*restore, "--key", "1", "--key", "9", expect=1)
-    assert TABLE.is_empty().run(conn)
-    run_cli(*restore, "--key", "1", "--key", "2")
+    assert set(TABLE["id"].run(conn)) == {"1"}
+    run_cli(*restore, "--key", "2")
     assert set(TABLE["id"].run(conn)) == {"1", 2}
 
 
