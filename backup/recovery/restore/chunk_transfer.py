@@ -10,11 +10,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from rewinddb.backup.recovery.restore.row_chunks import RowChunk
+from rewinddb.backup.recovery.restore.row_chunks import MAX_PENDING_CHUNKS, RowChunk
 from rewinddb.server.jobs.messages import Command, Event
 from rewinddb.server.jobs.pipe import WorkerPipe
 
-MAX_PENDING_CHUNKS: Final = 8
 ACK_WAIT_S: Final = 60.0
 
 

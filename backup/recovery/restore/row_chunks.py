@@ -35,6 +35,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 CHUNK_BYTES: Final = 4 << 20  # bytes of rows, as in a base backup's blocks
 MAX_CHUNK_BYTES: Final = 8 << 20  # a larger block is split into several chunks
+MAX_PENDING_CHUNKS: Final = 8  # in files, on their way to the server; see `chunk_transfer`
 
 
 class RowChunk(NamedTuple):
@@ -83,7 +84,10 @@ def table_chunks(
 
     if usage is not None:
         stored_bytes = sum(block.stored_bytes for _, image in untouched for block in image.blocks)
-        _check_room(scratch, usage, stored_bytes, rebuilt_chunks(), lambda rows: progress("measured", rows, total))
+        row_bytes = sum(source.rows.row_bytes(image) for _, image in untouched)
+        _check_room(
+            scratch, usage, stored_bytes, row_bytes, rebuilt_chunks(), lambda rows: progress("measured", rows, total)
+        )
 
     def chunks() -> Iterator[RowChunk]:
         with rejecting_malformed_effects(), source.rows.prefetching(image for _, image in untouched) as rows:
@@ -111,8 +115,8 @@ def estimate_room(
     table_ids = {table.table_id for table in tables}
     images = [image for image in source.plan.image.tables if image.table_id in table_ids]
     size = sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids)
-    space = _measure(scratch)
-    if space.fits_scratch(size) and not missing_at_end(space.plus(-size), usage, size, freed=2 * size):
+    space, used = _measure(scratch), size + _transfer_bytes(size, size)
+    if space.fits_scratch(size) and not missing_at_end(space.plus(-used), usage, size, freed=size + used):
         return COPIES * size
     table_chunks(source, scan, tables, scratch, progress, usage=usage)
     return min(COPIES * size, space.spare_bytes)
@@ -122,21 +126,33 @@ def _measure(scratch: Path) -> Space:
     return measure(next(folder for folder in scratch.parents if exists(folder)))
 
 
+def _transfer_bytes(packed_bytes: int, row_bytes: int) -> int:
+    """Returns the size of the files that pass chunks to the server. They have each chunk packed and plain."""
+    return sum(min(size, MAX_PENDING_CHUNKS * CHUNK_BYTES) for size in (packed_bytes, row_bytes))
+
+
 def _check_room(
-    scratch: Path, usage: DiskUsage, size: int, rebuilt: Iterable[RowChunk], on_rows: Callable[[int], object]
+    scratch: Path,
+    usage: DiskUsage,
+    size: int,
+    row_bytes: int,
+    rebuilt: Iterable[RowChunk],
+    on_rows: Callable[[int], object],
 ) -> None:
     """Raises DiskFull unless `size` bytes and the rebuilt rows fit. A failure would free their tables and `scratch`.
 
     The files in `scratch` may also have other tables and deleted rows, so if they seem large, the rows are measured.
     """
     space, used = _measure(scratch), scratch_bytes(scratch)
-    if not missing_at_end(space, usage, size + used, freed=size + 2 * used):
+    files = _transfer_bytes(size + used, MAX_PENDING_CHUNKS * CHUNK_BYTES)
+    if not missing_at_end(space.plus(-files), usage, size + used, freed=size + 2 * used + files):
         return
     rows = 0
     for chunk in rebuilt:
-        size, rows = size + len(chunk.packed), rows + chunk.rows
+        size, row_bytes, rows = size + len(chunk.packed), row_bytes + chunk.row_bytes, rows + chunk.rows
         on_rows(rows)
-    require_room(space, usage, size, freed=size + used)
+    files = _transfer_bytes(size, row_bytes)
+    require_room(space.plus(-files), usage, size, freed=size + used + files)
 
 
 def _chunks_from_blocks(
