@@ -109,9 +109,9 @@ class RaftCore(RaftState):
         _, conf_state = storage.initial_state()
         reconfigure.switch_to(self, *confchange.restore(self.tracker, self.log.last_index, conf_state))
         self.become_follower(self.raft_term, NO_MEMBER)
-        self._reported_leader = self.leader_id
-        self._reported_role = self.role
-        self._reported_hard = HardState(self.raft_term, self.vote, self.log.committed)
+        self._reported = (self.leader_id, self.role, self.raft_term, self.vote)
+        self._reported_commit = self.log.committed
+        """With `_reported`, the state as of the last `Ready`. Of all this, an ordinary write changes only the commit."""
 
     # -- inputs
 
@@ -278,22 +278,15 @@ class RaftCore(RaftState):
     def has_ready(self) -> bool:
         """Whether `ready` would return any work."""
         raft_log = self.log
-        return bool(
-            self.messages
-            or self.messages_after_sync
-            or (raft_log.entries and raft_log.offset_in_progress <= raft_log.last_index)
-            or (
-                raft_log.applying < raft_log.committed
-                and raft_log.has_next_committed(not self.config.async_storage_writes)
-            )
-            or self.read_states
-            or raft_log.committed != self._reported_hard.commit
-            or self.leader_id != self._reported_leader
-            or self.role is not self._reported_role
-            or self.raft_term != self._reported_hard.raft_term
-            or self.vote != self._reported_hard.vote
-            or (raft_log.snapshot is not None and not raft_log.snapshot_in_progress)
-        )
+        if self.messages_after_sync or raft_log.committed != self._reported_commit or self.messages or self.read_states:
+            return True
+        if raft_log.offset_in_progress <= raft_log.last_index and raft_log.entries:
+            return True
+        if raft_log.applying < raft_log.committed and raft_log.has_next_committed(not self.config.async_storage_writes):
+            return True
+        if raft_log.snapshot is not None and not raft_log.snapshot_in_progress:
+            return True
+        return (self.leader_id, self.role, self.raft_term, self.vote) != self._reported
 
     def ready(self) -> Ready:
         """Returns the pending work and marks it as in progress. The caller must perform it."""
@@ -314,18 +307,20 @@ class RaftCore(RaftState):
             else:
                 own = [message for message in after_sync if message.to == self.id]
                 after_sync = [message for message in after_sync if message.to != self.id]
-        reported, hard_state = self._reported_hard, self._changed_hard_state()
+        soft_state, has_new_vote = None, False
+        if (self.leader_id, self.role, self.raft_term, self.vote) != self._reported:
+            soft_state, has_new_vote = self._report_election()
+        hard_state = None
+        if has_new_vote or raft_log.committed != self._reported_commit:
+            self._reported_commit = raft_log.committed
+            hard_state = HardState(self.raft_term, self.vote, raft_log.committed)
         snapshot = raft_log.next_snapshot() if raft_log.snapshot is not None else None
         ready = Ready(
-            self._changed_soft_state(),
+            soft_state,
             hard_state,
             # must_sync: a member that forgot its vote could vote twice in one term, and elect two leaders. A lost
             # commit index is simply learned again.
-            bool(entries)
-            or (
-                hard_state is not None
-                and (hard_state.raft_term != reported.raft_term or hard_state.vote != reported.vote)
-            ),
+            has_new_vote or bool(entries),
             entries,
             snapshot,
             committed,
@@ -345,18 +340,13 @@ class RaftCore(RaftState):
             raft_log.accept_applying(committed[-1].index, ready.committed_bytes, not is_async)
         return ready
 
-    def _changed_soft_state(self) -> SoftState | None:
-        if self.leader_id == self._reported_leader and self.role is self._reported_role:
-            return None
-        self._reported_leader, self._reported_role = self.leader_id, self.role
-        return SoftState(self.leader_id, self.role)
-
-    def _changed_hard_state(self) -> HardState | None:
-        reported, commit = self._reported_hard, self.log.committed
-        if commit == reported.commit and self.raft_term == reported.raft_term and self.vote == reported.vote:
-            return None
-        self._reported_hard = HardState(self.raft_term, self.vote, commit)
-        return self._reported_hard
+    def _report_election(self) -> tuple[SoftState | None, bool]:
+        """Returns the leader and the role if either has changed, and whether the term or the vote has."""
+        leader_id, role, raft_term, vote = self._reported
+        self._reported = (self.leader_id, self.role, self.raft_term, self.vote)
+        is_same_role = leader_id == self.leader_id and role is self.role
+        soft_state = None if is_same_role else SoftState(self.leader_id, self.role)
+        return soft_state, raft_term != self.raft_term or vote != self.vote
 
     def _append_acknowledgement(self, snapshot: Snapshot | None) -> Message:
         """Builds the message that storage delivers once the entries or the snapshot are synced.

@@ -88,7 +88,7 @@ class RowCache:
             if value is None:
                 value = self._read(key)
                 if value is None:
-                    self._note_absent((key,))
+                    self.add(key, None)
                     return None
         self._keep(key, value)
         return value
@@ -101,10 +101,12 @@ class RowCache:
 
     def add(self, key: bytes, value: bytes | None) -> None:
         """Caches what the caller has just read from the engine, for a key that the cache does not have."""
-        if value is None:
-            self._note_absent((key,))
-        else:
+        if value is not None:
             self._keep(key, value)
+        elif key[0] not in UNCACHED:
+            if len(self._absent) >= MAX_ABSENT:
+                self._absent.clear()
+            self._absent.add(key)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """The values in the order of the keys."""

@@ -88,12 +88,10 @@ def read_all(files: Files, handle: int, offset: int = 0) -> bytes:
 
 def write_all(files: Files, handle: int, data: bytes, offset: int) -> None:
     """Writes all of `data` at `offset`, continuing after short writes. Raises OSError."""
-    done = 0
-    while done < len(data):
-        written = files.pwrite(handle, data[done:] if done else data, offset + done)
+    while (written := files.pwrite(handle, data, offset)) < len(data):
         if written <= 0:
             raise OSError(errno.EIO, "a write returned zero bytes")
-        done += written
+        data, offset = data[written:], offset + written
 
 
 def write_zeros(files: Files, handle: int, begin: int, end: int, chunk_bytes: int) -> None:

@@ -113,13 +113,15 @@ def votes_for_any_log(_log: RaftLog, _index: int, _raft_term: int) -> bool:
     return True
 
 
-@mutation("the vote is not kept on disk", (core.RaftCore, "_changed_hard_state"))
-def forgets_its_vote(raft: core.RaftCore) -> HardState | None:
-    changed = _changed_hard_state(raft)
-    return changed and HardState(changed.raft_term, NO_MEMBER, changed.commit)
+@mutation("the vote is not kept on disk", (core.RaftCore, "ready"))
+def forgets_its_vote(raft: core.RaftCore) -> core.Ready:
+    ready = _ready(raft)
+    if ready.hard_state is not None:
+        ready.hard_state = HardState(ready.hard_state.raft_term, NO_MEMBER, ready.hard_state.commit)
+    return ready
 
 
-_changed_hard_state = core.RaftCore._changed_hard_state
+_ready = core.RaftCore.ready
 _send = RaftState.send
 
 
