@@ -111,7 +111,7 @@ class RaftCore(RaftState):
         self.become_follower(self.raft_term, NO_MEMBER)
         self._reported = (self.leader_id, self.role, self.raft_term, self.vote)
         self._reported_commit = self.log.committed
-        """With `_reported`, the state as of the last `Ready`. Of all this, an ordinary write changes only the commit."""
+        """With `_reported`, the state as of the last `Ready`. An ordinary write changes only this."""
 
     # -- inputs
 

@@ -141,8 +141,17 @@ class ColumnRequest(NamedTuple):
     decoders: Decoders
 
 
+class RowWatch(Protocol):
+    """Knows which rows of a table have been written since it was opened."""
+
+    def offer(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
+        """Spares the next lookup of some rows, given their keys and their stored texts in any state since then."""
+
+    def close(self) -> None: ...
+
+
 class CachedTable(Protocol):
-    """The column cache, as a scan of one table in one state sees it. A scan gets a new one for each chunk."""
+    """The caches, as a scan of one table in one state sees it. A scan gets a new one for each chunk."""
 
     @property
     def state(self) -> object:
@@ -153,6 +162,9 @@ class CachedTable(Protocol):
 
     def mark(self, keys: Range, row_count: int, chunk_rows: int) -> None:
         """Records that a scan with chunks of `chunk_rows` has read a range without the cache."""
+
+    def watch(self) -> RowWatch | None:
+        """Opens a watch for a scan whose rows will be written. None for an earlier state, or if there are too many."""
 
 
 def no_cached_table(table_id: int) -> CachedTable | None:

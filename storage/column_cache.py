@@ -19,7 +19,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from rewinddb.model.column_blocks import Block, Column, ColumnRequest, Decoders, UnfitColumn
+from rewinddb.model.column_blocks import Block, Column, ColumnRequest, Decoders, RowWatch, UnfitColumn
 from rewinddb.model.values.key_splits import Range
 from rewinddb.storage.layout import PREFIX_BYTES
 
@@ -74,6 +74,7 @@ class StateRows(Protocol):
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]: ...
     def scan_chunk(self, table_id: int, low: bytes, high: bytes, limit: int) -> tuple[list[bytes], list[bytes]]: ...
+    def watch_rows(self, table_id: int) -> RowWatch | None: ...
 
 
 class TableState:
@@ -97,6 +98,9 @@ class TableState:
 
     def mark(self, keys: Range, row_count: int, chunk_rows: int) -> None:
         self._cache.mark(self.prefix, keys, row_count, chunk_rows)
+
+    def watch(self) -> RowWatch | None:
+        return self.rows.watch_rows(self.table_id)
 
 
 class ColumnCache:

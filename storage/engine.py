@@ -13,6 +13,7 @@ from typing import Final, NamedTuple, Protocol
 
 from rewinddb.model.scan_pause import LongScan, give_up, with_pause
 from rewinddb.storage.column_cache import ColumnCache
+from rewinddb.storage.row_watch import RowWatch
 
 SCAN_ROWS: Final = 512  # rows per chunk of `scan`: amortizes the seek and still fits in the CPU cache
 
@@ -103,6 +104,9 @@ class Engine(Reader, Protocol):
 
     def get_uncached(self, key: bytes) -> bytes | None:
         """Reads a key that is seldom read twice, past the row cache."""
+
+    def watch_rows(self, prefix: bytes) -> RowWatch | None:
+        """Begins to watch the keys with a prefix, if the row cache can."""
 
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
         """Returns those of some ascending keys that have a value."""

@@ -61,6 +61,7 @@ from rewinddb.storage.prefetch import Prefetcher
 from rewinddb.storage.rocks_errors import TooManySkips, convert_error, damage_error
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, MAX_SKIPS, SLOWDOWN_FILES, RocksSettings, database_options
 from rewinddb.storage.rocks_views import KeyValue, MovingBound, RocksView, columns, last_key, walk, walk_values
+from rewinddb.storage.row_watch import RowWatch
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
 log = logging.getLogger("rewinddb.storage")
@@ -378,6 +379,9 @@ class RocksEngine(RocksReader):
 
     def get_uncached(self, key: bytes) -> bytes | None:
         return super().get(key)
+
+    def watch_rows(self, prefix: bytes) -> RowWatch | None:
+        return self._caches.rows.watch(prefix)
 
     def _write(self, changes: WriteSet, applied_index: int) -> None:
         batch = WriteBatch(raw_mode=True)

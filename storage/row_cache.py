@@ -18,12 +18,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from rewinddb.storage.cache_buffer import CacheBuffer
+from rewinddb.storage.row_watch import RowWatch
 
 OVERHEAD_BYTES: Final = 200  # memory per value: two object headers and a dict slot
 MAX_VALUE_SHARE: Final = 64  # a value may take at most 1/N of the cache
 SMALL_BYTES: Final = 480  # objects of up to 512 bytes share Python's pools
 MAX_ABSENT: Final = 10_000  # cached absent keys
 LOOKUP_KEYS: Final = 64  # a read of more keys counts as a scan and is not cached
+MAX_WATCHES: Final = 4  # each of them looks at the keys of every write
 UNCACHED: Final = frozenset(b"ik")  # the first bytes of the keys of index entries and receipts
 
 
@@ -45,6 +47,7 @@ class RowCache:
         "_old",
         "_read",
         "_read_many",
+        "_watches",
         "_young",
         "_young_bytes",
     )  # fmt: skip
@@ -64,6 +67,7 @@ class RowCache:
         self._evicted: dict[bytes, bytes] = {}  # not searched; values are freed from here a few at a time
         self._absent: set[bytes] = set()
         self._batch: dict[bytes, bytes | None] = {}  # the last read of more than LOOKUP_KEYS
+        self._watches: set[RowWatch] = set()
         self.resize(limit_bytes, buffer)
         self._filled_buffer: CacheBuffer | None = None  # the buffer, once something was put into it
 
@@ -130,11 +134,19 @@ class RowCache:
         if all(map(self._batch.__contains__, keys)):  # an update has read them, and is now applied
             return list(map(self._batch.__getitem__, keys))
         found = self._read_many(keys)
-        fits = sum(map(len, filter(None, found))) <= self._largest_bytes
-        self._batch = dict(zip(keys, found, strict=True)) if fits else {}
+        self._keep_batch(dict(zip(keys, found, strict=True)))
         if None in found:
             self._note_absent([key for key, value in zip(keys, found, strict=True) if value is None])
         return found
+
+    def _keep_batch(self, rows: dict[bytes, bytes | None], outdated: Sequence[bytes] = ()) -> None:
+        if outdated:
+            rows.update(zip(outdated, self._read_many(outdated), strict=True))
+        self._batch = rows if sum(map(len, filter(None, rows.values()))) <= self._largest_bytes else {}
+
+    def watch(self, prefix: bytes) -> RowWatch | None:
+        """Begins to watch the rows of a table, unless too many others are being watched."""
+        return RowWatch(prefix, self._watches, self._keep_batch) if len(self._watches) < MAX_WATCHES else None
 
     def _read_missing(self, keys: Sequence[bytes], found: list[bytes | None]) -> None:
         """Fills in the values missing from `found`, and caches them."""
@@ -197,6 +209,8 @@ class RowCache:
         few rows are read right after insertion.
         """
         self._batch = {}
+        for watch in [*self._watches] if self._watches else ():
+            watch.note(rows)
         young, old, evicted, absent = self._young, self._old, self._evicted, self._absent
         keys = {key for key in rows if key not in absent and key[0] not in UNCACHED}
         absent.difference_update(rows)
@@ -231,6 +245,7 @@ class RowCache:
         self._evicted = {}
         self._absent = set()
         self._batch = {}
+        self._watches.clear()
         self._filled_buffer = None
 
     def _note_absent(self, keys: Sequence[bytes]) -> None:

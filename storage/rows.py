@@ -26,6 +26,7 @@ from rewinddb.storage.layout import PREFIX_BYTES, RECEIPTS_PREFIX, omitted_key, 
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, entries
 from rewinddb.storage.read_states import ReadStates
 from rewinddb.storage.receipts import as_change
+from rewinddb.storage.row_watch import RowWatch
 from rewinddb.storage.sindex import LISTED, PRESENT, Sindex
 
 DIGEST_BYTES: Final = 32
@@ -109,6 +110,10 @@ class Store(ABC):
         """Returns what a scan needs to use the column cache, or None if this state has none."""
         prefix, state = self._prefixes[table_id], self._column_state()
         return TableState(*state, self, table_id, prefix) if state is not None and state[0].limit_bytes else None
+
+    def watch_rows(self, table_id: int) -> RowWatch | None:
+        """See `CachedTable.watch`."""
+        return None
 
     @abstractmethod
     def _column_state(self) -> ColumnState | None: ...
@@ -327,6 +332,9 @@ class LiveStore(Store):
 
     def view(self) -> StoreView:
         return self._view_of(self._engine.view() if self._frozen is None else self._frozen.share())
+
+    def watch_rows(self, table_id: int) -> RowWatch | None:
+        return self._engine.watch_rows(self._prefixes[table_id]) if self._frozen is None else None
 
     def _column_state(self) -> ColumnState:
         columns = self._engine.columns

@@ -68,6 +68,9 @@ class MemoryEngine(_MemoryReader):
     def get_uncached(self, key: bytes) -> bytes | None:
         return self.get(key)
 
+    def watch_rows(self, prefix: bytes) -> None:
+        """It has no row cache."""
+
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
         return {key for key in keys if self.get(key) is not None}
 

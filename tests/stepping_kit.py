@@ -44,8 +44,8 @@ class RecordingLog(LaggingLog):
         return super().propose(payload)
 
 
-def serial_world(rows):
-    world = SmallWorld()
+def serial_world(rows, machine=None):
+    world = SmallWorld(machine)
     world.make_table("t", rows)
     world.make_table("other", [{"id": 0, "n": 0}])
     world.run(T.index_create("n"))
@@ -57,8 +57,8 @@ def serial_world(rows):
 class Server:
     """Runs queries concurrently. Each is suspended at every yield point."""
 
-    def __init__(self, initial=({"id": 0, "n": 0}, {"id": 1, "n": 0}), **limits):
-        machine = serial_world(list(initial)).machine
+    def __init__(self, initial=({"id": 0, "n": 0}, {"id": 1, "n": 0}), machine=None, **limits):
+        machine = serial_world(list(initial), machine).machine
         self.clock, self.turns, self.log = Clock(), Turns(), RecordingLog(machine)
         self.pool = FiberPool(self.turns, self.clock.seconds, slice_s=0)
         self.world = world = SmallWorld(machine, self.log, self.pool)

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.column_blocks import RowWatch
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError, transient_failure, wrong_name
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.succession import replaced_cluster, succession_of
@@ -393,6 +394,13 @@ class TableScan(RangeScan):
         """Like `filtered`, but returns the keys of the rows in place of their texts."""
         passing = self._operate(env, cached.rows, 0)
         return passing, texts_of(passing, cached.rows, cached.keys)
+
+    def watch(self, env: Env) -> RowWatch | None:
+        """Opens a watch for all rows that it has yet to return, unless it may have read some of them already."""
+        if self._planned is not None or self._cached is not None or not self.keeps_texts():
+            return None
+        table = env.rows.cached_table(self.source.table.table_id)
+        return None if table is None else table.watch()
 
     def _may_use_cache(self, env: Env) -> bool:
         """Whether it reads every row in key order, in full chunks, and from a disk that need not be waited for."""

@@ -24,6 +24,7 @@ from rewinddb.reql.streams.batches import DEFAULT_BATCH_BYTES
 from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.row_sources import chunked
 from rewinddb.reql.streams.stream_base import Stream, check_batch_options
+from rewinddb.reql.tables.stored_tables import TableScan
 
 type SelectedRow = tuple[bytes, bytes]
 """(encoded primary key, the row's text when it was selected)"""
@@ -42,9 +43,19 @@ def inserted_chunks(env: Env, stream: Stream) -> Iterator[tuple[Rows, bool]]:
 
 def selected_chunks(
     env: Env, stream: Stream, primary_key: str, keeps_state: bool
-) -> Iterator[tuple[list[SelectedRow], bool]]:
-    """Like `inserted_chunks`, for a selection. `keeps_state` means that the write itself may read tables."""
-    return _in_batches(env, stream, _with_texts(env, stream, primary_key), _text_bytes, keeps_state)
+) -> Generator[tuple[list[SelectedRow], bool]]:
+    """Like `inserted_chunks`, for a selection. The caller must close it.
+
+    `keeps_state` means that the write itself may read tables.
+    """
+    chunks = _in_batches(env, stream, _with_texts(env, stream, primary_key), _text_bytes, keeps_state)
+    if not isinstance(stream, TableScan) or (watch := stream.watch(env)) is None:
+        yield from chunks
+        return
+    with closing(watch):
+        for rows, is_last in chunks:
+            watch.offer(rows)
+            yield rows, is_last
 
 
 def for_each_chunks(env: Env, stream: Stream) -> Generator[Rows]:

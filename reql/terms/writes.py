@@ -1,6 +1,7 @@
 """Write terms: insert, update, replace, delete and sync (terms/writes.cc, rewrites.cc, val.cc)."""
 
-from collections.abc import Iterable
+from collections.abc import Generator
+from contextlib import closing
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -442,7 +443,7 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
             writer.flush(is_last=True)
             return stats.result()
         write = SelectionWrite(env, writer, stats, target.table.source.primary_key, target.conditions)
-        chunks: Iterable[tuple[list[SelectedRow], bool]] = [([(key, target.text())], True)]
+        chunks = _only_row(key, target.text())
     else:
         selection = _as_target(env, target)
         _check_hook_use(env, selection.table, optargs)
@@ -451,12 +452,16 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
         write = SelectionWrite(env, writer, stats, primary_key, selection.conditions)
         chunks = selected_chunks(env, selection.stream, primary_key, write.may_read_tables or not is_deterministic)
     apply = write.apply if is_deterministic else write.apply_non_atomic
-    with all_or_abort(env):
+    with all_or_abort(env), closing(chunks):
         for rows, is_last in chunks:
             apply(rule, rows, is_last)
     if (env.may_defer_response or env.holds_write) and env.query.on_last_write is not None:
         env.query.on_last_write()
     return stats.result()
+
+
+def _only_row(key: bytes, text: bytes) -> Generator[tuple[list[SelectedRow], bool]]:
+    yield [(key, text)], True
 
 
 def _as_target(env: Env, value: Any) -> Selection:
