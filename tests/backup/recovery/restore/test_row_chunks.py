@@ -19,17 +19,19 @@ from rewinddb.backup.recovery.restore.chunk_transfer import (
     send_chunks,
 )
 from rewinddb.backup.recovery.restore.rebuild import check_rows
-from rewinddb.backup.recovery.restore.row_chunks import CHUNK_BYTES, RowChunk, table_chunks
+from rewinddb.backup.recovery.restore.row_chunks import CHUNK_BYTES, RowChunk, estimate_room, table_chunks
 from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import Keyring, new_key, open_sealed
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.model.log.effect import PUT_ROW, Kind
 from rewinddb.model.log.packed_rows import compress_rows
 from rewinddb.model.selection import TableName
 from rewinddb.model.values.keys import primary_key_bytes
+from rewinddb.server.data.disk_space import Space
+from rewinddb.server.data.disk_usage import DiskUsage
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_histories
 from tests.backup.recovery.restore.chunk_kit import rows_in
@@ -244,6 +246,32 @@ def test_rebuilt_rows_fill_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         [1, 3, 3, 1],
         {1: past.state(2)[1][1]},
     )
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_preview_counts_the_transfer_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_rebuilt: bool) -> None:
+    """The rows are passed on as blocks of the base backup, or rebuilt from the log."""
+    past, rng = ScriptedHistory(tmp_path), random.Random(1)
+    past.image(1)
+    last = past.write(*(put_row(1, number, f'"{rng.randbytes(50_000).hex()}"') for number in range(30)))
+    past.ship()
+    if not is_rebuilt:
+        past.image(last)
+    scan = scan_to_target(source := past.source())
+    tables = select_tables(scan, [TableName("shop", "orders")])
+    chunks = list(table_chunks(source, scan, tables, tmp_path / "restored", ignore_progress)[1])
+    packed, plain = sum(len(one.packed) for one in chunks), sum(len(one.plain) for one in chunks)
+
+    def preview(name: str, spare_bytes: int) -> None:
+        space = Space(0, 20 << 20)
+        monkeypatch.setattr(row_chunks, "measure", lambda folder: space.plus(space.levels.reserve + spare_bytes))
+        estimate_room(source, scan, tables, tmp_path / name, DiskUsage(), ignore_progress)
+
+    # At the end, the rows are in the log, in storage and in proposals. The files have them packed and plain.
+    without_files, files = 3 * packed, packed + plain
+    preview("enough", without_files + files * 11 // 10)
+    with pytest.raises(DiskFull):
+        preview("too little", without_files + files * 9 // 10)
 
 
 def test_row_under_wrong_key_is_detected() -> None:
