@@ -5,7 +5,8 @@
     archiver                        log archiving to every vault
     scheduler, cron                 creates jobs when they are due
     last_checks                     what the latest drill and verification say about a vault
-    vault_tasks, vault_inventory    verify, drill, expire and copy tasks; the latest listing of each vault
+    vault_tasks, task_kinds         verify, drill, expire and copy tasks
+    vault_inventory                 the latest listing of each vault
     vault_probe                     ends the wait for a vault that hangs
     peers, peer_log, vault_checks   what the members of a cluster exchange about backups
     issues, metrics                 monitoring

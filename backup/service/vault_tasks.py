@@ -1,18 +1,7 @@
 """Runs vault tasks (verify, drill, expire, copy and others) in worker processes, and keeps the listings current.
 
-A task runs on each of its vaults in three steps: `_request` names the work, a worker does it, and `_record` brings the
-catalog up to date with its result. The vault is then listed again.
-
-    task            request              result
-    look            ListVault            VaultListing
-    verify          VerifyVault          VerifySummary
-    drill           RunDrill             DrillReport
-    synthesise      SynthesiseImage      ImageSummary
-    consolidate     ConsolidateImages    ConsolidationReport
-    sync            SyncVault            SyncReport
-    hold, release   SetHolds             HoldReport
-    delete          DeleteImages         DeletionReport
-    expire          ExpireImages         DeletionReport
+A task runs on each of its vaults in three steps: its kind (`task_kinds`) names the work, a worker does it, and the
+catalog is brought up to date with the result. The vault is then listed again.
 """
 
 import logging
@@ -20,10 +9,9 @@ import secrets
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
-from typing import Any, Final, Never, Protocol
+from typing import Final, Never
 
-from msgspec import UNSET, structs
+from msgspec import UNSET
 from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 
@@ -42,32 +30,17 @@ from rewinddb.backup.service.documents import (
     new_task,
 )
 from rewinddb.backup.service.promised_images import change_holds, forget_images, promised_images
+from rewinddb.backup.service.task_kinds import KINDS, RecoveryFile, TaskInput, TaskKind
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import (
-    ConsolidateImages,
-    ConsolidationReport,
-    DeleteImages,
-    DeletionReport,
-    DrillReport,
-    ExpireImages,
     FindDeleted,
-    HoldReport,
     ListVault,
-    RunDrill,
-    SetHolds,
-    SyncReport,
-    SyncVault,
-    SynthesiseImage,
     VaultRequest,
-    VerifySummary,
-    VerifyVault,
 )
 from rewinddb.backup.vaults.archiving.writers import ServerJob
-from rewinddb.backup.vaults.format.access import VaultAccess, VaultMissing, VaultRef
-from rewinddb.backup.vaults.format.manifest import ImageSummary
+from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef
 from rewinddb.backup.vaults.format.vault_contents import limit_advice, manifest_name
-from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
@@ -76,34 +49,13 @@ from rewinddb.model.log.effect import Effect
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled
-from rewinddb.server.jobs.messages import Progress, SimpleRequest
+from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING, SUCCESSFUL, Interrupted, Job
 
 log = logging.getLogger("rewinddb.backup")
 
 POLL_S: Final = 0.2
 RETENTION_USER: Final = "retention"  # `requested_by` of the expiry task that follows a backup
-
-TaskResult = (
-    VaultListing
-    | VerifySummary
-    | DrillReport
-    | ImageSummary
-    | SyncReport
-    | DeletionReport
-    | HoldReport
-    | ConsolidationReport
-)
-
-
-class RecoveryFile(Protocol):
-    """The server's `bootstrap` settings, which a drill has to prove."""
-
-    def access_for(self, vault: VaultDocument) -> VaultAccess | None:
-        """Returns how a recovery would open a vault, or None if it would not use that one."""
-
-    async def find_problem(self, drilled: Collection[str]) -> str:
-        """Returns why a recovery would fail, or "" if it would not, or if a drill of these vaults does not cover it."""
 
 
 @dataclass(eq=False, repr=False)
@@ -130,35 +82,9 @@ class VaultTaskRunner:
 
     async def run_task(self, job: Job[TaskJob], is_repeated: bool = False) -> TaskJob:
         """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""
-        results: dict[str, TaskResult] = {}
-        failures: list[str] = []
-        for name in job.row.vaults:
-            where = f"from vault {name} to vault {job.row.to}" if job.row.task == "sync" else f"in vault {name}"
-            try:
-                vault = self._vault(name)
-                deleted = await job.wait_for(self._already_deleted(job.row, vault)) if is_repeated else []
-                result = await self._run_on_vault(job, vault, deleted)
-            except RewindError as error:
-                job.check_cancelled()
-                failures.append(f"{where}: {error}")
-                continue
-            results[name], problems = result, _problems(result)
-            problems[:] = [limit_advice(problem, name) for problem in problems]  # this changes the result too
-            job.row = replace(job.row, result=to_datum(results))
-            if problems:
-                count = f"{len(problems)} problems, the first" if problems[1:] else "1 problem"
-                failures.append(f"{where}: {count}: {problems[0]}")
-            elif problem := self._broken_promise(job.row, vault):
-                failures.append(f"{where}: {problem}")
-        if job.row.task == "drill" and self.recovery_file is not None:
-            failures += filter(None, [await job.wait_for(self.recovery_file.find_problem(job.row.vaults))])
-        if failures:
-            raise RewindError("; ".join(failures))
-        _check_images_found(job.row, results.values())
-        for name, result in results.items():
-            if _has_new_image(result):
-                self.after_new_image(name)
-        return replace(job.row, phase=None, rows=sum(map(_row_count, results.values())))
+        if (kind := KINDS.get(job.row.task)) is None:
+            raise RewindError(f"The task `{job.row.task}` is unknown.")
+        return await self._run_on_vaults(job, kind, is_repeated=is_repeated)
 
     def after_new_image(self, vault_name: str) -> None:
         """Queues an expiry task after a new base backup. A vault without a retention policy is only listed."""
@@ -180,20 +106,11 @@ class VaultTaskRunner:
     def _vault(self, name: str) -> VaultDocument:
         return find_vault(self._documents.catalog(), name)
 
-    def _broken_promise(self, task: TaskJob, vault: VaultDocument) -> str:
-        """Returns why a check fails although the vault is consistent in itself, or "". That has an issue already."""
-        if task.task == "verify":
-            lost = {one.image for one in self.inventory.vanished(vault)}
-            return next((one.description for one in self.inventory.losses(vault) if one.image in lost), "")
-        return vault.place_problem if task.task == "drill" else ""
-
     def _owned_ref(self, vault: VaultDocument) -> VaultRef:
         return VaultRef(vault.access, vault.claimed, self.context.cluster_id)
 
     async def _already_deleted(self, task: TaskJob, vault: VaultDocument) -> list[str]:
         """Returns the base backups that the first attempt deleted. A named one counts if it is gone."""
-        if task.task not in ("delete", "expire"):
-            return []
         written = [
             image.image
             for backup in self._documents.all(BACKUPS).values()
@@ -207,60 +124,88 @@ class VaultTaskRunner:
         stored = {manifest_name(image.image) for image in listing.images} | {one.name for one in listing.damaged}
         return [image for image in written if manifest_name(image) not in stored]
 
-    async def _run_on_vault(self, job: Job[TaskJob], vault: VaultDocument, deleted: list[str]) -> TaskResult:
+    async def _run_on_vaults[ResultT](
+        self, job: Job[TaskJob], kind: TaskKind[ResultT], *, is_repeated: bool
+    ) -> TaskJob:
+        results: dict[str, ResultT] = {}
+        failures: list[str] = []
+        for name in job.row.vaults:
+            where = f"from vault {name} to vault {job.row.to}" if kind.has_destination else f"in vault {name}"
+            try:
+                vault = self._vault(name)
+                may_have_deleted = is_repeated and kind.deletes
+                deleted = await job.wait_for(self._already_deleted(job.row, vault)) if may_have_deleted else []
+                result = await self._run_on_vault(job, kind, vault, deleted)
+            except RewindError as error:
+                job.check_cancelled()
+                failures.append(f"{where}: {error}")
+                continue
+            results[name], problems = result, kind.problems(result)
+            problems[:] = [limit_advice(problem, name) for problem in problems]  # this changes the result too
+            job.row = replace(job.row, result=to_datum(results))
+            if problems:
+                count = f"{len(problems)} problems, the first" if problems[1:] else "1 problem"
+                failures.append(f"{where}: {count}: {problems[0]}")
+            elif problem := kind.broken_promise(vault, self.inventory):
+                failures.append(f"{where}: {problem}")
+        if kind.proves_recovery and self.recovery_file is not None:
+            failures += filter(None, [await job.wait_for(self.recovery_file.find_problem(job.row.vaults))])
+        if failures:
+            raise RewindError("; ".join(failures))
+        _check_images_found(job.row, {image for one in results.values() for image in kind.found_images(one)})
+        for name, result in results.items():
+            if kind.has_new_image(result):
+                self.after_new_image(name)
+        return replace(job.row, phase=None, rows=sum(map(kind.row_count, results.values())))
+
+    async def _run_on_vault[ResultT](
+        self, job: Job[TaskJob], kind: TaskKind[ResultT], vault: VaultDocument, deleted: list[str]
+    ) -> ResultT:
         def on_progress(report: Progress) -> None:
             if report.phase is not None:
                 job.row = replace(job.row, phase=f"{report.phase} of {vault.name}")
             job.progress(report.percent or 0.0, report.rows, report.bytes)
 
-        target = self._vault(job.row.to) if job.row.task == "sync" and job.row.to else None
+        target = self._vault(job.row.to) if kind.has_destination and job.row.to else None
         if target is not None:
             await self._wait_for_archivers(job, vault, target)
         job.check_cancelled()
         began_ms, scratch = self._documents.now_ms(), self.context.work_dir / f"scratch-{secrets.token_hex(6)}"
         self.context.work_dir.mkdir(parents=True, exist_ok=True)
-        remaining = [image for image in job.row.images if image not in deleted]
-        request = self._request(replace(job.row, images=remaining), vault, scratch)
-        if lost := self._given_up(job.row, vault):
-            request = structs.replace(request, skip_missing=True)
-        worker = self.context.launcher.start(request, on_progress=on_progress)
+        lost = [
+            one.image for one in self.inventory.vanished(vault) if one.image in job.row.images and kind.gives_up(one)
+        ]
+        given = TaskInput(
+            task=job.row,
+            vault=vault,
+            ref=self._owned_ref(vault),
+            destination=None if target is None else self._owned_ref(self._vault(target.name)),  # it may be claimed now
+            writer=ServerJob(self.context.data_dir),
+            scratch=scratch,
+            images=[image for image in job.row.images if image not in deleted],
+            skip_missing=len(job.row.vaults) > 1 or bool(lost),
+            now_ms=self.retention_ms(),
+            running_since_ms=self._running_since_ms(),
+            server_version=self.context.server_version,
+            recovery_file=self.recovery_file,
+        )
+        worker = self.context.launcher.start(kind.request(given), on_progress=on_progress)
         job.on_cancel = worker.kill
         try:
-            result: TaskResult = await self.wait_for(worker)
+            result = kind.with_unreported(await self.wait_for(worker), deleted, lost)
         finally:
             job.on_cancel = None
             await self.context.in_thread(remove_tree, scratch)
-        result = await self._record(vault, result, deleted, lost)
+        await self._mark_expired(vault, kind.expired_images(result))
+        if (holds := kind.holds(result)) is not None:
+            await self._record_holds(vault, holds)
         if target is not None:
             await job.wait_for(self.refresh_listing(target), keeps_running=True)
-        elif isinstance(result, VaultListing):
-            await job.wait_for(self._record_listing(vault, result, began_ms), keeps_running=True)
-        elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
+        elif (listing := kind.listing(result)) is not None:
+            await job.wait_for(self._record_listing(vault, listing, began_ms), keeps_running=True)
+        elif kind.marks_damage or not kind.problems(result):
             await job.wait_for(self.refresh_listing(vault), keeps_running=True)
         return result
-
-    async def _record(
-        self, vault: VaultDocument, result: TaskResult, deleted: list[str], lost: list[str]
-    ) -> TaskResult:
-        """Records deletions and holds in the catalog. Returns the result with the backups that no worker could report.
-
-        Those were `deleted` by an earlier attempt, or were `lost` and are now given up.
-        """
-        match result:
-            case DeletionReport():
-                result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images, *lost])))
-                if not result.dry_run:
-                    await self._mark_expired(vault, result.images)
-            case HoldReport():
-                if not result.held:
-                    result = HoldReport(list(dict.fromkeys([*result.images, *lost])), held=False)
-                await self._record_holds(vault, dict.fromkeys(result.images, result.held))
-        return result
-
-    def _given_up(self, task: TaskJob, vault: VaultDocument) -> list[str]:
-        """Returns the lost backups that a task releases or deletes. The vault may have no trace of them."""
-        named = (one for one in self.inventory.vanished(vault) if one.image in task.images)
-        return [one.image for one in named if task.task == "release" or (task.task == "delete" and not one.held)]
 
     async def _wait_for_archivers(self, job: Job[TaskJob], source: VaultDocument, target: VaultDocument) -> None:
         """Delays a copy into a vault that was just added, for as long as the archivers are working towards it.
@@ -279,49 +224,6 @@ class VaultTaskRunner:
         while (is_behind(target, 0) or is_behind(source, target.since_index)) and seconds() < until_s:
             job.check_cancelled()
             await self.context.sleeper.sleep(POLL_S)
-
-    def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
-        ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self.context.data_dir), len(task.vaults) > 1
-        match task.task:
-            case "look":
-                return ListVault(vault=ref)
-            case "verify":
-                part = None if task.part is None else (task.part[0], task.part[1])
-                return VerifyVault(vault=ref, writer=writer, depth=task.depth, part=part, scratch=scratch)
-            case "drill":
-                bootstrap = None if self.recovery_file is None else self.recovery_file.access_for(vault)
-                return RunDrill(vault=ref, writer=writer, scratch=scratch, bootstrap=bootstrap)
-            case "synthesise":
-                version = self.context.server_version
-                return SynthesiseImage(vault=ref, writer=writer, scratch=scratch, server_version=version)
-            case "consolidate":
-                return ConsolidateImages(vault=ref, writer=writer)
-            case "sync" if task.to:
-                to = self._owned_ref(self._vault(task.to))
-                return SyncVault(vault=ref, writer=writer, to=to, running_since_ms=self._running_since_ms())
-            case "hold" | "release":
-                held = task.task == "hold"
-                return SetHolds(vault=ref, writer=writer, images=task.images, skip_missing=skip_missing, held=held)
-            case "delete":
-                return DeleteImages(
-                    vault=ref,
-                    writer=writer,
-                    images=task.images,
-                    skip_missing=skip_missing,
-                    retention=parse_policy(vault.retention or {}),
-                    now_ms=self.retention_ms(),
-                    dry_run=task.dry_run,
-                )
-            case "expire":
-                return ExpireImages(
-                    vault=ref,
-                    writer=writer,
-                    retention=parse_policy(vault.retention or {}),
-                    now_ms=self.retention_ms(),
-                    dry_run=task.dry_run,
-                    running_since_ms=self._running_since_ms(),
-                )
-        raise RewindError(f"The task `{task.task}` is unknown or lacks a destination.")
 
     def _running_since_ms(self) -> int | None:
         """Returns the start time of the oldest running backup, if any."""
@@ -404,21 +306,8 @@ class VaultTaskRunner:
         return await wait_unless_stalled(self.context.launcher, worker, self.context.stall_s)
 
 
-def _problems(result: TaskResult) -> list[str]:
-    return result.problems if isinstance(result, VerifySummary | DrillReport | SyncReport) else []
-
-
-def _row_count(result: TaskResult) -> int:
-    return result.rows if isinstance(result, VerifySummary | DrillReport | ImageSummary) else 0
-
-
-def _has_new_image(result: TaskResult) -> bool:
-    return isinstance(result, ImageSummary) or (isinstance(result, ConsolidationReport) and bool(result.images))
-
-
-def _check_images_found(task: TaskJob, results: Iterable[TaskResult]) -> None:
+def _check_images_found(task: TaskJob, found: Collection[str]) -> None:
     """Raises RewindError if the task names a base backup that none of its vaults has."""
-    found = {image for one in results if isinstance(one, DeletionReport | HoldReport) for image in one.images}
     if missing := [image for image in task.images if image not in found]:
         raise RewindError(
             f"There is no base backup {', '.join(missing)} in any of the vaults {', '.join(task.vaults)}."

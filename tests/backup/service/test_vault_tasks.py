@@ -4,7 +4,8 @@ import pytest
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.archiver import OK, STARTING, ArchiveStatus
-from rewinddb.backup.service.documents import BACKUPS, new_task
+from rewinddb.backup.service.documents import BACKUPS, TASK_KINDS, new_task
+from rewinddb.backup.service.task_kinds import KINDS
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vault_requests import (
@@ -61,6 +62,15 @@ def verified(rows=0, problems=()):
     return VerifySummary(
         depth="rows", images=1, slices=1, objects=1, bytes=1, rows=rows, problems=[*problems], notes=[]
     )
+
+
+def test_each_task_that_a_row_may_name_has_a_kind():
+    assert set(KINDS) == set(TASK_KINDS)
+
+
+def test_unknown_task_fails_without_a_worker(server):
+    _, done = server.start("defragment", "main")
+    assert "`defragment` is unknown" in str(outcome_of(done)) and not server.workers
 
 
 def test_row_shows_the_phase_of_the_current_vault(server):
