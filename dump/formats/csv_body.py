@@ -222,7 +222,8 @@ class TableBody:
                 return False
             evidence = record.compare(rows[:1])
             return evidence.is_header or (record.follows_gap and not evidence.is_row)
-        if not record.follows_gap or len(cells) + (not record.fields[0]) * 2 < len(rows[0].cells):
+        may_lack = 0 if record.fields[0] else 2
+        if not record.follows_gap or len(cells) + may_lack < len(rows[0].cells):
             return False
         return record.compare(rows).is_header and self._differs_from_rows(record)
 

@@ -172,7 +172,7 @@ class CsvReader:
     def _input_error(self, line: int, what: str, delimiter: str) -> UnfitArchive:
         line += self._skipped_lines
         counts = self._delimiter_counts | {later.count(delimiter) for later in self.peek()[0] if not later.isspace()}
-        other = " If all quotes are part of the values, add --quoting none." * (len(counts) <= 1)
+        other = " If all quotes are part of the values, add --quoting none." if len(counts) <= 1 else ""
         return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.{other}')
 
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:

@@ -141,7 +141,8 @@ def _checked(
 
 def _format_columns(columns: list[str]) -> str:
     listed = ", ".join(repr(column[:_MAX_NAME_CHARACTERS]) for column in columns[:_MAX_LISTED_COLUMNS])
-    return f"{plural(len(columns), 'column')}: {listed}" + ", ..." * (len(columns) > _MAX_LISTED_COLUMNS)
+    more = ", ..." if len(columns) > _MAX_LISTED_COLUMNS else ""
+    return f"{plural(len(columns), 'column')}: {listed}{more}"
 
 
 def _check_header(header: CsvRecord, records: RecordStream, name: str, options: str, is_delimiter_given: bool) -> None:

@@ -349,7 +349,8 @@ class RowRewrite:
         for changes in planned:
             name, versions = changes.table.name, changes.rows.values()
             counts = Counter("inserted" if now is None else "changed" if then else "deleted" for now, then in versions)
-            self.size += sum(len(then or b"") for _, then in versions)
+            added_bytes = sum(len(then or b"") for _, then in versions)
+            self.size += added_bytes
             old = effects.get(name) or _no_effect(changes.table)
             effects[name] = replace(
                 old,
@@ -361,12 +362,12 @@ class RowRewrite:
             moved = (MovedRow(name, key_from_bytes(key)) for key in changes.moved[:MAX_LISTED_MOVED])
             overdue = (MovedRow(name, key_from_bytes(key)) for key in changes.overdue[:MAX_LISTED_MOVED])
             refused = (RefusedRow(name, key_from_bytes(key), why.constraint) for key, why in changes.refused.items())
+            if self._is_whole:
+                added_bytes -= sum(len(now or b"") for now, _ in versions)
             row = replace(
                 row,
                 rows=row.rows + (counts["inserted"] - counts["deleted"] if self._is_whole else len(versions)),
-                bytes=max(
-                    0, row.bytes + sum(len(then or b"") - len(now or b"") * self._is_whole for now, then in versions)
-                ),
+                bytes=max(0, row.bytes + added_bytes),
                 moved=[*(row.moved or ()), *moved][:MAX_LISTED_MOVED] or UNSET,
                 moved_rows=(row.moved_rows or 0) + len(changes.moved) or UNSET,
                 overdue=[*(row.overdue or ()), *overdue][:MAX_LISTED_MOVED] or UNSET,

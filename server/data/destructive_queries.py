@@ -621,7 +621,7 @@ def _may_begin_run(tally: Tally, text: str) -> bool:
 def _is_large(run: WriteRun) -> bool:
     """Whether a run is protected, even if it is not reported."""
     counts = run.counts
-    is_share = counts.rows >= max(MIN_QUIET_ROWS * (counts.deleted == 0), MIN_SHARE * run.total_rows, 1)
+    is_share = counts.rows >= max(1 if counts.deleted else MIN_QUIET_ROWS, MIN_SHARE * run.total_rows)
     return is_share or counts.rows >= MIN_ROWS or counts.written_bytes >= PROTECTED_BYTES
 
 

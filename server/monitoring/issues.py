@@ -68,10 +68,11 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
         errors = write_errors()
         for message in sorted(set(errors.values())):
             servers = [server for server in system.all_servers(catalog) if errors.get(server.server_id) == message]
+            subject = "servers" if len(servers) > 1 else "server"
             yield Issue.warning(
                 "log_write_error",
                 message,
-                f"The following server{'s' * (len(servers) > 1)} encountered an error while writing log statements: "
+                f"The following {subject} encountered an error while writing log statements: "
                 f"{', '.join(server.name for server in servers)}.\n\nThe error message reported is: {message}\n\n"
                 "Please fix the problem that is preventing the server from writing to their log file. This issue will "
                 "go away the next time the server successfully writes to the log file.",

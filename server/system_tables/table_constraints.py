@@ -112,7 +112,7 @@ def _expiry_warnings(env: Env, table: Table, expiry: Expiry) -> list[str]:
     found = (
         "is not built yet, and may have"
         if count is None
-        else f"has {'at least ' * (count == MAX_COUNTED_ROWS)}{plural(count, 'row')} with"
+        else f"has {'at least ' if count == MAX_COUNTED_ROWS else ''}{plural(count, 'row')} with"
     )
     return [
         f"Index `{name}` {found} a number or a string in place of a time. Such rows never expire; `status()` counts "

@@ -74,7 +74,7 @@ def with_predecessors(vault: Vault, contents: VaultContents, target: RecoveryTar
 def _count_backups(contents: VaultContents, target: RecoveryTarget | None) -> int:
     """Counts the intact backups of the whole server that are known to precede a target."""
     if target is not None and target.image is not None:
-        return ENOUGH_BACKUPS * any(image.image == target.image for image in contents.images)
+        return ENOUGH_BACKUPS if any(image.image == target.image for image in contents.images) else 0
     stop = StopPoint(newest=True) if target is None else StopPoint(target.index, target.time_ms)
     intact = (image for image in contents.images if image.is_whole_server and image.image not in contents.damage)
     count = sum(stop.includes(image.log_index, image.time_ms) for image in intact)
