@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import datetime
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypedDict, cast
 from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
@@ -28,10 +28,13 @@ from rewinddb.dump.driver_client import (
     r,
 )
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.model.documents import Row as Row  # a request, or a row that has no type in `rows`
+from rewinddb.model.documents import Row as Row  # a request, or a user's row
 from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.job_outcomes import is_incomplete
 from rewinddb.model.text.suggestions import did_you_mean
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import SearchProgress
 
 POLL_INTERVAL_S: Final = 0.05
 SEARCH_POLL_S: Final = 0.5
@@ -39,14 +42,20 @@ PROGRESS_STEPS: Final = 1000
 SUCCESSFUL: Final = "successful"
 FAILED: Final = "failed"
 
-type Table[RowT] = SystemTable[RowT] | str
-"""A table that is given by its name has untyped rows."""
+
+class JobRow(TypedDict):
+    """The fields that the client needs in the row of any job."""
+
+    state: str
+    error: str | None
+    rows: int
+    percent: float
 
 
 class JobFailed(ToolFailed):
     """A job has failed on the server. `row` is its final state."""
 
-    def __init__(self, row: Row) -> None:
+    def __init__(self, row: JobRow) -> None:
         super().__init__(str(row["error"]))
         self.row = row
 
@@ -79,37 +88,43 @@ class AdminClient(AbstractContextManager["AdminClient"]):
         """Runs an idempotent query and returns its result, with times in raw format. `action` prefixes errors."""
         return self._session.run(action, query)
 
-    def rows[RowT = Row](self, table: Table[RowT]) -> list[RowT]:
-        """Returns all rows of a table, sorted by name, with times in ISO 8601."""
+    def rows[RowT](self, table: SystemTable[RowT]) -> list[RowT]:
+        """Returns all rows of a table, sorted by name."""
         rows = self.run(system_table(table).coerce_to("array"), f"read {table}")
-        return sorted(map(times_to_iso, rows), key=lambda row: str(row.get("name", "")))
+        return [decode_row(table, row) for row in sorted(rows, key=lambda row: str(row.get("name", "")))]
 
-    def row[RowT = Row](self, table: Table[RowT], key: Any) -> RowT | None:
-        """Returns one row, with times in ISO 8601."""
-        row: RowT | None = times_to_iso(self.run(system_table(table).get(r.expr(key)), f"read {table}"))
-        return row
+    def row[RowT](self, table: SystemTable[RowT], key: Any) -> RowT | None:
+        row = self.run(system_table(table).get(r.expr(key)), f"read {table}")
+        return None if row is None else decode_row(table, row)
 
-    def row_by_name[RowT = Row](self, table: Table[RowT], name: str) -> RowT:
+    def row_by_name[RowT](self, table: SystemTable[RowT], name: str) -> RowT:
         listed: list[Any] = self.rows(table)
         rows: dict[str, RowT] = {str(row["name"]): row for row in listed}
         if name not in rows:
             raise ToolFailed(f"There is no `{name}` in `{table}`.", did_you_mean(name, rows))
         return rows[name]
 
-    def lookup(self, table: str, key: Any) -> Any:
-        """Reads a table that computes its rows on demand, such as `history`, where the key is the request."""
-        return self.run(system_table(table).get(r.expr(key)).without("id"))
+    def lookup[RowT](self, table: SystemTable[RowT], key: Any) -> RowT:
+        """Reads a table that computes its rows on demand, such as `history`, where the key is the request.
 
-    def search(self, table: str, key: list[Any], *, quiet: bool, title: str = "reading the log") -> Any:
+        No times are converted: those of the report are text already, and the others are in the user's rows.
+        """
+        row: RowT = self.run(system_table(table).get(r.expr(key)).without("id"))
+        return row
+
+    def search[RowT](
+        self, table: SystemTable[RowT], key: list[Any], *, quiet: bool, title: str = "reading the log"
+    ) -> RowT:
         """Like `lookup`, with a progress bar, for a table that reads the log. Closing the connection cancels that."""
         if quiet or not sys.stderr.isatty():
             return self.lookup(table, key)
         is_done = threading.Event()
+        progress: SystemTable[SearchProgress] = SystemTable(str(table))
 
         def show_progress(bar: ProgressBar) -> None:
             with suppress(ToolFailed), AdminClient(self._server) as client:  # the search itself reports errors
                 while not is_done.wait(SEARCH_POLL_S):
-                    if (percent := client.lookup(table, ["progress", key])["percent"]) is not None:
+                    if (percent := client.lookup(progress, ["progress", key])["percent"]) is not None:
                         bar.add(parts=int(percent * PROGRESS_STEPS / 100) - bar.parts)
 
         with ProgressBar(title, PROGRESS_STEPS, has_rows=False) as bar:
@@ -135,7 +150,7 @@ class AdminClient(AbstractContextManager["AdminClient"]):
         if result.get("errors"):
             raise ToolFailed(f"{action}: {result['first_error']}")
 
-    def insert(self, table: Table[Any], row: Mapping[str, Any]) -> None:
+    def insert(self, table: SystemTable[Any], row: Mapping[str, Any]) -> None:
         """Inserts a row with a new, unique ID. A duplicate key means that an earlier attempt has succeeded."""
         try:
             self.write(f"insert into {table}", system_table(table).insert(r.expr(dict(row))))
@@ -143,15 +158,15 @@ class AdminClient(AbstractContextManager["AdminClient"]):
             if "Duplicate primary key" not in error.message:
                 raise
 
-    def update(self, table: Table[Any], key: str, changes: Mapping[str, Any]) -> None:
+    def update(self, table: SystemTable[Any], key: str, changes: Mapping[str, Any]) -> None:
         self.write(f"update {table}", system_table(table).get(key).update(dict(changes)))
 
-    def delete(self, table: Table[Any], key: str) -> None:
+    def delete(self, table: SystemTable[Any], key: str) -> None:
         self.write(f"delete from {table}", system_table(table).get(key).delete())
 
-    def run_job[RowT = Row](
+    def run_job[RowT: JobRow](
         self,
-        table: Table[RowT],
+        table: SystemTable[RowT],
         request: Mapping[str, Any],
         title: str,
         *,
@@ -169,29 +184,34 @@ class AdminClient(AbstractContextManager["AdminClient"]):
             cancellation_hint: describes what a cancelled job has left behind, given its last row.
             announcement: returns, for each row that is polled, the lines to print at once.
         """
-        job_id, name = str(uuid4()), str(table)
+        job_id = str(uuid4())
         self.insert(table, {**request, "id": job_id})
         try:
-            row = self._wait_for_job(name, job_id, title, quiet, announcement)
+            row = self._wait_for_job(table, job_id, title, quiet, announcement)
         except KeyboardInterrupt:
-            if (last := self._cancel(name, job_id)) is not None:
-                raise ToolFailed("Cancelled.", cancellation_hint(cast(RowT, last)) if last else "") from None
-            row = self._wait_for_job(name, job_id, title, quiet, announcement)
+            last = self.row(table, job_id)
+            if self._cancel(table, job_id):
+                raise ToolFailed("Cancelled.", "" if last is None else cancellation_hint(last)) from None
+            row = self._wait_for_job(table, job_id, title, quiet, announcement)
         if row["state"] != SUCCESSFUL and not is_incomplete(row["error"]):
             raise JobFailed(row)
-        return cast(RowT, row)
+        return row
 
-    def _cancel(self, table: str, job_id: str) -> Row | None:
-        """Returns the job's last row, which is empty if it was gone. None if the job is too far on to be cancelled."""
-        last: Row = self.row(table, job_id) or {}
+    def _cancel(self, table: SystemTable[Any], job_id: str) -> bool:
+        """Returns whether the job is gone. It stays if it is too far on to be cancelled."""
         # A finished job keeps its row. The server refuses to delete that of a job past its point of no return.
         is_active = r.row["finished"].default(None).eq(None)
         result = self.run(system_table(table).get(job_id).replace(r.branch(is_active, None, r.row)), "cancel the job")
-        return last if result["deleted"] or result["skipped"] else None
+        return bool(result["deleted"] or result["skipped"])
 
-    def _wait_for_job(
-        self, table: str, job_id: str, title: str, quiet: bool, announcement: Callable[[Any], Sequence[str]]
-    ) -> Row:
+    def _wait_for_job[RowT: JobRow](
+        self,
+        table: SystemTable[RowT],
+        job_id: str,
+        title: str,
+        quiet: bool,
+        announcement: Callable[[RowT], Sequence[str]],
+    ) -> RowT:
         phase = None
         with ProgressBar(title, PROGRESS_STEPS, not quiet) as bar:
             while True:
@@ -201,7 +221,7 @@ class AdminClient(AbstractContextManager["AdminClient"]):
                 if lines := announcement(row):
                     bar.print_above(lines)
                 if row.get("phase") not in (None, phase):
-                    phase = row["phase"]
+                    phase = row.get("phase")
                     bar.start_phase(f"{title}: {phase}", PROGRESS_STEPS)
                 bar.add(
                     rows=max(int(row["rows"]) - bar.rows, 0),
@@ -226,8 +246,13 @@ def _ends_contact(error: RewindError) -> bool:
     return is_cancelled or isinstance(error, ServerUnreachable) or isinstance(error.__cause__, CONNECTION_ERRORS)
 
 
-def system_table(table: Table[Any], **options: str) -> Any:
+def system_table(table: SystemTable[Any] | str, **options: str) -> Any:
     return r.db("rethinkdb").table(str(table), **options)
+
+
+def decode_row[RowT](table: SystemTable[RowT], raw: Row) -> RowT:
+    """Returns a row with its times in the form that the table's type declares."""
+    return cast(RowT, raw if table.has_raw_times else times_to_iso(raw))
 
 
 def without_none(fields: Mapping[str, Any]) -> Row:

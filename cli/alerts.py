@@ -117,8 +117,6 @@ def test(name: str, **flags: Any) -> None:
         output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS, name))
 
 
-add_update_command(alerts, "pause", TARGETS_TABLE, {"enabled": False}, "is paused", "Pause notifications to a target.")
-add_update_command(
-    alerts, "resume", TARGETS_TABLE, {"enabled": True}, "is resumed", "Resume notifications to a target."
-)
-add_remove_command(alerts, TARGETS_TABLE, "Remove a target.")
+add_update_command(alerts, "pause", TARGETS, {"enabled": False}, "is paused", "Pause notifications to a target.")
+add_update_command(alerts, "resume", TARGETS, {"enabled": True}, "is resumed", "Resume notifications to a target.")
+add_remove_command(alerts, TARGETS, "Remove a target.")

@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 import click
 from msgspec import to_builtins
@@ -44,7 +44,7 @@ from rewinddb.cli.vault_arguments import (
     split_names,
     vault_options,
 )
-from rewinddb.cli.vault_listing import format_kind, format_vault, summarize_unreachable_vault, summarize_vault
+from rewinddb.cli.vault_listing import ListedVault, format_kind, format_vault, read_contents, summarize_vault
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.selection import parse_name
 from rewinddb.model.text.digits import parse_digits
@@ -118,26 +118,28 @@ def backups(**flags: Any) -> None:
         if vault_args.is_url:
             from rewinddb.backup.vaults.planning.inventory import list_vault
 
-            vaults = [summarize_vault(to_builtins(list_vault(vault_args.open().vault)), None)]
+            vaults = [ListedVault(None, to_builtins(list_vault(vault_args.open().vault)))]
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 vaults = _list_server_vaults(client, vault_args.vault)
         lines = [complete_commands(line) for vault in vaults for line in [*format_vault(vault), ""]]
         for line in lines[:-1] or ["The server has no vaults; add one with `rewinddb vault add`."]:
             output.result(line)
-        if errors := [f"vault {one['name']} cannot be listed: {one['error']}" for one in vaults if one["log"] is None]:
-            output.failed("; ".join(errors), {"vaults": vaults})
-        output.done([], {"vaults": vaults})
+        document = {"vaults": list(map(summarize_vault, vaults))}
+        if unreachable := [row for row, contents in vaults if row is not None and contents is None]:
+            errors = (f"vault {row['name']} cannot be listed: {row['error']}" for row in unreachable)
+            output.failed("; ".join(errors), document)
+        output.done([], document)
 
 
-def _list_server_vaults(client: AdminClient, name: str | None) -> list[Row]:
-    summaries = []
+def _list_server_vaults(client: AdminClient, name: str | None) -> list[ListedVault]:
+    listed = []
     for vault in client.rows(VAULTS) if name is None else [client.row_by_name(VAULTS, name)]:
         try:
-            summaries.append(summarize_vault(client.row("vault_contents", vault["name"]) or {}, vault))
+            listed.append(ListedVault(vault, read_contents(client, vault["name"])))
         except ToolFailed as error:
-            summaries.append(summarize_unreachable_vault(vault, error.message))
-    return summaries
+            listed.append(ListedVault({**vault, "error": error.message}, None))
+    return listed
 
 
 @backups.command("export", epilog=EXIT_CODES)
@@ -239,7 +241,7 @@ class VaultTask:
             try:
                 return client.run_job(BACKUP_TASKS, request, self._title, quiet=self.output.quiet)
             except JobFailed as error:
-                self._warn_of_problems(error.row["result"] or {})
+                self._warn_of_problems(cast("TaskJob", error.row)["result"] or {})
                 raise
 
     def _warn_of_problems(self, results: dict[str, Row]) -> bool:

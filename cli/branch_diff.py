@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from rewinddb.cli.admin_client import AdminClient
+from rewinddb.cli.system_tables import BRANCH_DIFFS
 from rewinddb.cli.version_listing import MAX_ROW_CHARACTERS, format_change, format_changed_fields, format_field_path
 from rewinddb.model.text.formatting import plural
 from rewinddb.model.text.shortening import truncate
@@ -22,10 +23,7 @@ type Change = Renaming | TableChanges | IndexChange | HookChange
 def read_branch_diff(
     client: AdminClient, name: str, other: str | None = None, samples: int | None = None, *, quiet: bool
 ) -> BranchDiff:
-    result: BranchDiff = client.search(
-        "branch_diffs", [name, other, {"samples": samples}], quiet=quiet, title="comparing"
-    )
-    return result
+    return client.search(BRANCH_DIFFS, [name, other, {"samples": samples}], quiet=quiet, title="comparing")
 
 
 def format_branch_diff(result: BranchDiff) -> Iterator[str]:

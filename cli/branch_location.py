@@ -14,7 +14,7 @@ from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
 
 if TYPE_CHECKING:
-    from rewinddb.cli.rows import BranchRow
+    from rewinddb.cli.rows import BranchRow, MemberRow
 
 PROBE_TIMEOUT_S: Final = 2.0
 
@@ -63,14 +63,14 @@ def _silent_members(client: AdminClient) -> str:
 
 def branch_host(client: AdminClient, server: ConnectionParams, branch: BranchRow) -> str:
     """Returns the host that serves a branch: the one that the user named if it does, or else that of its member."""
-    members = client.run(system_table("members").pluck("name", "address"), "read members")
+    members: list[MemberRow] = client.run(system_table(MEMBERS).pluck("name", "address"), "read members")
     addresses = {member["name"]: member["address"] for member in members}
     address = addresses.get(branch["server"])
     if len(addresses) == 1 or not address:
         return server.host
     if branch["server"] == client.server_name and _accepts_connections(server.host, branch["port"]):
         return server.host
-    host = str(address).rpartition(":")[0].strip("[]")
+    host = address.rpartition(":")[0].strip("[]")
     return "localhost" if (host, server.host) == ("127.0.0.1", "localhost") else host  # which a certificate may name
 
 

@@ -24,6 +24,7 @@ from rewinddb.cli.output import (
     terminal_width,
     warnings_of,
 )
+from rewinddb.cli.system_tables import DIFFERENCES, HISTORY
 from rewinddb.cli.typed_keys import UnknownKey, resolve_keys
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.cli.version_listing import RESTRICTED, format_history
@@ -75,8 +76,7 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
                     return _read_history_locally(opened, data_dir, table, reading, count, pipe)
             options = [] if count is None else [{"limit": count}]
             with AdminClient(server) as client:
-                found: DocumentHistory = client.search("history", [*name, reading, *options], quiet=output.quiet)
-                return found
+                return client.search(HISTORY, [*name, reading, *options], quiet=output.quiet)
 
         try:
             [reading] = resolve_keys([key], table, lambda keys: [bool(read(one, 1)["versions"]) for one in keys]).keys
@@ -125,7 +125,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
                 key = [start, end, selection.as_fields()]
-                result: DiffReport = client.search("differences", key, quiet=output.quiet, title="comparing")
+                result = client.search(DIFFERENCES, key, quiet=output.quiet, title="comparing")
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient, Row, system_table
+from rewinddb.cli.admin_client import AdminClient, system_table
 from rewinddb.cli.click_classes import FiniteFloatRange, SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
@@ -27,7 +27,7 @@ from rewinddb.model.text.suggestions import did_you_mean
 from rewinddb.server.cluster.health_labels import DAMAGED, PROBLEMS
 
 if TYPE_CHECKING:
-    from rewinddb.cli.rows import IssueRow, MemberRow, VaultRow
+    from rewinddb.cli.rows import IssueRow, MemberRow, ProcessRow, Timestamp, VaultRow
 
 MAX_CLOCK_SKEW_MS: Final = 5000
 MAX_ISSUES_PER_TYPE: Final = 5
@@ -86,7 +86,7 @@ def status(**flags: Any) -> None:
 def format_storage(members: Sequence[MemberRow]) -> Iterator[str]:
     """Describes the last checks, by the member that is furthest behind, and repaired damage."""
 
-    def oldest(*times: Row | None) -> str:
+    def oldest(*times: Timestamp | None) -> str:
         seconds = min(one["epoch_time"] if one else 0 for one in times)
         return format_time(1000 * seconds) if seconds else "none yet"
 
@@ -208,7 +208,7 @@ def _member_cells(row: MemberRow) -> tuple[str, ...]:
     )
 
 
-def _process_cells(row: Row) -> tuple[str, ...]:
+def _process_cells(row: ProcessRow) -> tuple[str, ...]:
     return (
         f"{row['server']}, {row['kind']}",
         str(row["pid"]),
@@ -268,7 +268,7 @@ def promote(name: str, **flags: Any) -> None:
     """Make a learner a voter once it has caught up. MEMBER is an ID or a name."""
     with _connect(flags) as (output, client):
         row = _find_member(read_table(client, MEMBERS), name)
-        query = system_table("members").get(row["id"]).update({"wanted": "voter"})
+        query = system_table(MEMBERS).get(row["id"]).update({"wanted": "voter"})
         client.write_once(f"promote member {row['id']}", query)
         output.done([f"{_label(row)} is a voter."], {"promoted": row["id"]})
 
@@ -280,7 +280,7 @@ def remove(name: str, **flags: Any) -> None:
     """Remove a member, running or lost. It can rejoin only as a new member, with an empty data directory."""
     with _connect(flags) as (output, client):
         row = _find_member(read_table(client, MEMBERS), name)
-        client.write_once(f"remove member {row['id']}", system_table("members").get(row["id"]).delete())
+        client.write_once(f"remove member {row['id']}", system_table(MEMBERS).get(row["id"]).delete())
         output.done([f"{_label(row)} was removed from the cluster."], {"removed": row["id"]})
 
 
@@ -293,7 +293,7 @@ def transfer_leadership(name: str | None, **flags: Any) -> None:
         members = read_table(client, MEMBERS)
         successor = _best_successor(members) if name is None else _find_member(members, name)
         member_id = successor["id"]
-        query = system_table("members").get(member_id).update({"is_leader": True})
+        query = system_table(MEMBERS).get(member_id).update({"is_leader": True})
         client.write_once(f"transfer leadership to member {member_id}", query)
         deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
         while not any(

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
@@ -43,6 +43,9 @@ from rewinddb.model.text.formatting import format_time, plural
 from rewinddb.model.values.datum import json_text
 from rewinddb.model.values.keys import key_from_bytes, primary_key_bytes
 from rewinddb.reql.context.permissions import ADMIN
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import RecoveryTargetRow
 
 MAX_LISTED_CONFLICTS: Final = 20
 
@@ -210,7 +213,8 @@ def _pin_recovery_target(text: str, server: ConnectionParams, selection: Selecti
         replica_states(server, text, selection)  # makes a replicating server fetch the latest writes and drops
     with AdminClient(server) as client:
         if target.before_drop is not None:
-            return f"index:{client.run(system_table('recovery_targets').get(text))['log_index']}"
+            resolved: RecoveryTargetRow = client.run(system_table("recovery_targets").get(text))
+            return f"index:{resolved['log_index']}"
         server_ms = int(1000 * client.run(r.now(), "read the server's time")["epoch_time"])
     return format_time(server_ms) if target.newest else parse_recovery_target(text, server_ms).absolute_text
 

@@ -4,13 +4,14 @@ from typing import Any
 
 import click
 
-from rewinddb.cli.admin_client import Row, Table, connect_command
+from rewinddb.cli.admin_client import Row, connect_command
 from rewinddb.cli.options import client_options
 from rewinddb.cli.output import EXIT_CODES
+from rewinddb.cli.system_tables import SystemTable
 
 
 def add_update_command(
-    group: click.Group, command: str, table: Table[Any], changes: Row, outcome: str, summary: str
+    group: click.Group, command: str, table: SystemTable[Any], changes: Row, outcome: str, summary: str
 ) -> None:
     """Adds a subcommand that applies `changes`. `outcome` follows the row's name in its output."""
 
@@ -23,7 +24,7 @@ def add_update_command(
             output.done([f"{name} {outcome}"], client.row_by_name(table, name))
 
 
-def add_remove_command(group: click.Group, table: Table[Any], summary: str) -> None:
+def add_remove_command(group: click.Group, table: SystemTable[Any], summary: str) -> None:
     @group.command("remove", help=summary, epilog=EXIT_CODES)
     @click.argument("name")
     @click.option("--dry-run", is_flag=True, help="Only check that it exists.")

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Final
 
 from rethinkdb.errors import ReqlAvailabilityError, ReqlPermissionError, ReqlRuntimeError
 
-from rewinddb.cli.admin_client import AdminClient, Row, Table, system_table
-from rewinddb.cli.system_tables import CURRENT_ISSUES, MEMBERS, OWN_ISSUES, VAULTS
+from rewinddb.cli.admin_client import AdminClient, decode_row, system_table
+from rewinddb.cli.system_tables import CURRENT_ISSUES, MEMBERS, OWN_ISSUES, PROCESSES, RESTORABLE, VAULTS, SystemTable
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
 from rewinddb.server.cluster.health_labels import PROBLEMS
 
 if TYPE_CHECKING:
-    from rewinddb.cli.rows import IssueRow, MemberRow, VaultRow
+    from rewinddb.cli.rows import IssueRow, MemberRow, ProcessRow, RestorableRow, VaultRow
 
 MEMBER_TIMEOUT_S: Final = 12.0  # a login alone waits three seconds for a leader that does not confirm it
 LEADER_TIMEOUT_S: Final = 7.0  # for each query. By then, the member knows of a stall that had just begun
@@ -39,8 +39,8 @@ class ClusterStatus:
     contacted: MemberRow | None
     has_leader: bool
     issues: list[IssueRow] | None = None
-    processes: list[Row] = field(default_factory=list)
-    restorable: list[Row] = field(default_factory=list)
+    processes: list[ProcessRow] = field(default_factory=list)
+    restorable: list[RestorableRow] = field(default_factory=list)
     vaults: list[VaultRow] | None = None
     unknown: list[str] = field(default_factory=list)
 
@@ -49,10 +49,10 @@ class _LeaderSilent(Exception):
     """The leader has not answered a query in time, or has failed it as unavailable."""
 
 
-def read_table[RowT = Row](client: AdminClient, table: Table[RowT], *, outdated: bool = False) -> list[RowT]:
+def read_table[RowT](client: AdminClient, table: SystemTable[RowT], *, outdated: bool = False) -> list[RowT]:
     """Returns a system table's rows by ID. `outdated` reads the server's own state, which needs no leader."""
     query = system_table(table, read_mode="outdated") if outdated else system_table(table)
-    return list(client.run(query.order_by("id"), f"read the table {table}"))
+    return [decode_row(table, row) for row in client.run(query.order_by("id"), f"read the table {table}")]
 
 
 def read_status(server: ConnectionParams) -> ClusterStatus:
@@ -88,8 +88,8 @@ class _StatusReader:
         if contacted is None:  # a proxy; the cluster behind it has answered
             self._add_proxy_issues(found)
         # The user may lack permission for these tables.
-        found.processes = self._read("processes", ReqlRuntimeError) or []
-        found.restorable = self._read("restorable", ReqlRuntimeError) or []
+        found.processes = self._read(PROCESSES, ReqlRuntimeError) or []
+        found.restorable = self._read(RESTORABLE, ReqlRuntimeError) or []
         found.vaults = None if self._is_outdated else self._read(VAULTS, ReqlRuntimeError)
         with self._client:
             return found
@@ -101,7 +101,7 @@ class _StatusReader:
         elif own:
             found.issues = [*others, *(one for one in own if one not in others)]
 
-    def _read[RowT = Row](self, table: Table[RowT], tolerated: type[Exception] | tuple[()] = ()) -> list[RowT] | None:
+    def _read[RowT](self, table: SystemTable[RowT], tolerated: type[Exception] | tuple[()] = ()) -> list[RowT] | None:
         """Returns None if the driver raises `tolerated`."""
         try:
             return self._in_time(lambda: read_table(self._client, table, outdated=self._is_outdated))

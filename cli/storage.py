@@ -1,7 +1,7 @@
 """`rewinddb repair` and `rewinddb verify --storage`."""
 
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -9,10 +9,13 @@ from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.options import output_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
-from rewinddb.cli.system_tables import MEMBERS
+from rewinddb.cli.system_tables import MEMBERS, STORAGE_CHECKS
 from rewinddb.cli.vault_arguments import VaultArguments, vault_options
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.text.formatting import format_size, plural
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import MemberReport, StorageReport
 
 
 @click.command(cls=SectionedCommand, epilog=EXIT_CODES)
@@ -46,14 +49,16 @@ def repair(data_dir: Path, **flags: Any) -> None:
     output.done(lines, {**document, "log_index": done.log_index, "kept": done.kept, "warnings": output.warnings})
 
 
-def _check_members(client: AdminClient) -> Any:
+def _check_members(client: AdminClient) -> StorageReport:
     try:
-        return client.lookup("storage_checks", "now")
+        return client.lookup(STORAGE_CHECKS, "now")
     except ToolFailed as error:
         if "`rethinkdb.storage_checks` does not exist" not in error.message:
             raise
     problems = ["not checked: the server is a branch"]
-    members = [{"name": one["name"], "read_bytes": 0, "problems": problems} for one in client.rows(MEMBERS)]
+    members: list[MemberReport] = [
+        {"name": one["name"], "read_bytes": 0, "problems": problems} for one in client.rows(MEMBERS)
+    ]
     return {"members": members, "compared_index": None, "problems": [] if members else problems}
 
 

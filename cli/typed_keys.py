@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.output import omissions_of, parse_key
+from rewinddb.cli.system_tables import HISTORY
 from rewinddb.model.errors import ReqlError, ToolFailed
 from rewinddb.model.selection import TableName
 from rewinddb.model.values.keys import primary_key_bytes
@@ -74,7 +75,7 @@ def resolve_keys(typed: Sequence[str], subject: str, are_known: AreKnown) -> Res
 
 def have_versions(client: AdminClient, table: TableName, keys: Sequence[Any]) -> list[bool]:
     """An `AreKnown` for the whole history of a table."""
-    return [bool(client.lookup("history", [*table, key, {"limit": 1}])["versions"]) for key in keys]
+    return [bool(client.lookup(HISTORY, [*table, key, {"limit": 1}])["versions"]) for key in keys]
 
 
 def _is_key(value: Any) -> bool:

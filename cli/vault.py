@@ -31,7 +31,7 @@ from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.system_tables import BACKUP_TASKS, OWN_ISSUES, SCHEDULES, VAULTS
 from rewinddb.cli.vault_arguments import VaultArguments, split_names, vault_options
-from rewinddb.cli.vault_listing import format_state, format_status
+from rewinddb.cli.vault_listing import format_state, format_status, read_contents
 from rewinddb.dump.driver_client import PermissionDenied, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.text.formatting import format_size, plural
@@ -41,7 +41,7 @@ from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import publish_file
 
 if TYPE_CHECKING:
-    from rewinddb.cli.rows import ScheduleRow, SyncReport, VaultRow
+    from rewinddb.cli.rows import ScheduleRow, SyncReport, VaultListing, VaultRow
 
 PROBE_TIMEOUT_S: Final = 15.0
 STARTING: Final = "starting"
@@ -252,7 +252,7 @@ def _check_server_vault(client: AdminClient, row: VaultRow) -> list[Check]:
         *_check_storage(name, row.get("storage_warning")),
     ]
     try:
-        contents = client.row("vault_contents", name) or {}
+        contents = read_contents(client, name)
     except ToolFailed as error:
         return [*checks, (f"{name}: can be read", error.message)]
     return [*checks, *_check_contents(name, contents), *_check_promises(client, name)]
@@ -288,9 +288,9 @@ def _check_promises(client: AdminClient, name: str) -> list[Check]:
     ]
 
 
-def _check_contents(name: str, contents: Row) -> list[Check]:
+def _check_contents(name: str, contents: VaultListing) -> list[Check]:
     damaged = contents["damaged"]
-    has_backup = any(not image["selection"] and not image.get("damage") for image in contents["images"])
+    has_backup = any(not image["selection"] and not image["damage"] for image in contents["images"])
     has_backup = has_backup or bool(contents["ranges"])  # a successor is restored from its predecessor's
     return [
         (f"{name}: can be read", ""),
@@ -354,9 +354,9 @@ def _append_key(file: Path, line: bytes) -> None:
         raise ToolFailed(f"Cannot write {file}: {error.strerror}.") from error
 
 
-add_update_command(vault, "pause", "vaults", {"pause": True}, "is paused", "Pause log archiving to a vault.")
-add_update_command(vault, "resume", "vaults", {"pause": False}, "is resumed", "Resume log archiving to a vault.")
-add_remove_command(vault, "vaults", "Remove a vault from the server, without deleting its files.")
+add_update_command(vault, "pause", VAULTS, {"pause": True}, "is paused", "Pause log archiving to a vault.")
+add_update_command(vault, "resume", VAULTS, {"pause": False}, "is resumed", "Resume log archiving to a vault.")
+add_remove_command(vault, VAULTS, "Remove a vault from the server, without deleting its files.")
 
 
 @click.group("schedule", cls=SectionedGroup, epilog=EXIT_CODES)

@@ -80,6 +80,12 @@ class ActivityRevision(Struct, frozen=True):
     time: str
 
 
+class SearchProgress(Struct, frozen=True):
+    """The row ["progress", key] of a table that reads the log. `percent` is None unless that search is running."""
+
+    percent: float | None
+
+
 def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable[[int], int]) -> list[SystemTable]:
     """`news` is `WriteNews.latest_ms`."""
 
@@ -164,7 +170,7 @@ def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable
 
     def row(env: Env, key: Any) -> object:
         if (running := running_key(key)) is not None:
-            return {"percent": percents.get((env.user, repr(running)))}
+            return SearchProgress(percents.get((env.user, repr(running))))
         request = env.user, repr(key)
         try:
             return compute(env, key, lambda progress: percents.update({request: progress.percent or 0}))

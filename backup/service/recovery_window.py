@@ -4,21 +4,31 @@ It is based on what a restore would use: the local checkpoints and each vault's 
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 import msgspec
 
 from rewinddb.backup.service.checkpoints.window_start import Reason
 from rewinddb.backup.vaults.planning.inventory import VaultListing
-from rewinddb.backup.vaults.planning.replication_gaps import GapReport, gaps_field
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model.issue import Issue
 from rewinddb.model.text.formatting import format_duration
 from rewinddb.model.values.pseudo_time import make_time
 from rewinddb.reql.context.env import Env
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, SystemTable
 
 TOLERANCE_MS: Final = 2 * 3_600_000  # tolerance: checkpoints are up to an hour apart, and the first follows startup
 EVERYTHING: Final = "everything"  # ID of the row for all tables
+
+
+class RestorableRow(TypedDict):
+    """A row of `rethinkdb.restorable`. Its `id` is EVERYTHING or the name of a table."""
+
+    id: str
+    since: Timestamp | None
+    description: str
+    not_in_step: NotRequired[list[GapReport]]
 
 
 class RecoveryWindow(msgspec.Struct, frozen=True):
@@ -103,15 +113,15 @@ def restorable_table(
         known = window()
         if known is None:
             return  # there is no leader
-        yield {
-            "id": EVERYTHING,
-            "since": _time(known.since_ms),
-            "description": describe_window(known, now_ms()),
-            **gaps_field(gaps(known.since_ms or 0)),
-        }
+        overall = RestorableRow(
+            id=EVERYTHING, since=_time(known.since_ms), description=describe_window(known, now_ms())
+        )
+        if not_in_step := gaps(known.since_ms or 0):
+            overall["not_in_step"] = not_in_step
+        yield {**overall}
         for name, since_ms in known.less.items():
             description = _describe_table_window(name, since_ms, now_ms())
-            yield {"id": name, "since": _time(since_ms), "description": description}
+            yield {**RestorableRow(id=name, since=_time(since_ms), description=description)}
 
     return SystemTable("restorable", rows, admin_only=True)
 

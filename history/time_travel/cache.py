@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
@@ -352,6 +352,13 @@ class TimeTravelCache:
                 self.in_thread(remove_tree, point.folder)
 
 
+class RecoveryTargetRow(TypedDict):
+    """A row of `rethinkdb.recovery_targets`. Its `id` is the target."""
+
+    id: Any
+    log_index: int
+
+
 def create_time_travel(context: ServerContext, *, history: HistoryReader) -> TimeTravelCache:
     """Builds a server's cache, and registers `recovery_targets`, whose `get(at)` resolves a target to a log index."""
     cache = TimeTravelCache(
@@ -364,7 +371,7 @@ def create_time_travel(context: ServerContext, *, history: HistoryReader) -> Tim
     )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row:
-        return {"id": key, "log_index": cache.data(env, key).data.applied_index}
+        return {**RecoveryTargetRow(id=key, log_index=cache.data(env, key).data.applied_index)}
 
     context.system_tables.add(SystemTable("recovery_targets", lambda env, identifier_format: (), row=row, is_open=True))
     return cache

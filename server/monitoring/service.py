@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, TypedDict
 
 import msgspec
 
@@ -36,6 +36,26 @@ WRITE_ERROR: Final = "log_write_error"  # subjects of the status shared between 
 LOCAL_ISSUES: Final = "issues"
 
 
+class ProcessStatus(TypedDict):
+    """What a server reports about one of its processes. `resources` has the fields of `QueryResources`."""
+
+    pid: int
+    kind: str
+    is_ready: bool
+    connections: int
+    queries_total: int
+    log_position: int
+    memory_bytes: int
+    resources: dict[str, int]
+
+
+class ProcessRow(ProcessStatus):
+    """A row of `rethinkdb.processes`. Its `id` is the server's ID and the PID."""
+
+    id: list[str | int]
+    server: str
+
+
 def add_monitoring(
     context: ServerContext,
     *,
@@ -46,7 +66,7 @@ def add_monitoring(
     collect_stats: Callable[[], object],
     recent_log: RecentLog,
     local_issues: Callable[[], Iterable[Issue]],
-    processes: Callable[[], list[Row]],
+    processes: Callable[[], list[ProcessStatus]],
 ) -> JobsTable:
     """Registers the monitoring tables and the issues that every server checks.
 
@@ -105,18 +125,19 @@ def add_monitoring(
 
 
 def processes_table(
-    system: SystemTables, own: Callable[[], list[Row]], call_members: CallMembers = no_members
+    system: SystemTables, own: Callable[[], list[ProcessStatus]], call_members: CallMembers = no_members
 ) -> SystemTable:
     """The unlisted table of each server's main process and readers. `own` returns the rows of this server."""
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         me = system.server_info.server_id
         servers = {server.server_id: server for server in system.all_servers(env.rows.catalog) if server.is_reachable}
-        results = {**call_members(env, PROCESSES, "", servers.keys() - {me}), me: own()}
+        results: dict[str, list[ProcessStatus]] = {**call_members(env, PROCESSES, "", servers.keys() - {me}), me: own()}
         for server_id, processes in results.items():
             for process in processes:
                 name = servers[server_id].identifier(identifier_format)
-                yield {"id": [server_id, process["pid"]], "server": name, **process}
+                row: ProcessRow = {"id": [server_id, process["pid"]], "server": name, **process}
+                yield {**row}
 
     return SystemTable(PROCESSES, rows, write=refuse_writes(PROCESSES, "system table"))
 

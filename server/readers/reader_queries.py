@@ -11,9 +11,9 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.reql.context.responses import DoneCallback, WaitTimeout
+from rewinddb.server.monitoring.service import ProcessStatus
 from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING, SEND_STATUS, QueryResources
 from rewinddb.server.readers.reader_handle import ReaderHandle
-from rewinddb.server.system_tables import Row
 
 REQUEST_TIMEOUT_S: Final = 2.0
 
@@ -77,9 +77,9 @@ def process_rows(
     applied_index: int,
     resources: QueryResources,
     readers: Iterable[ReaderHandle],
-) -> list[Row]:
+) -> list[ProcessStatus]:
     """The rows for one server, without the server name."""
-    server = {
+    server: ProcessStatus = {
         "pid": pid,
         "kind": SERVER,
         "is_ready": True,
@@ -89,19 +89,17 @@ def process_rows(
         "memory_bytes": memory.used_bytes(),
         "resources": msgspec.structs.asdict(resources),
     }
-    return [
-        server,
-        *(
-            {
-                "pid": reader.pid,
-                "kind": SCANNER if reader.is_scanner else READER,
-                "is_ready": reader.is_ready,
-                "connections": reader.connection_count,
-                "queries_total": reader.status.queries_total,
-                "log_position": reader.status.applied_index,
-                "memory_bytes": reader.status.memory_bytes,
-                "resources": msgspec.structs.asdict(reader.status.resources),
-            }
-            for reader in readers
-        ),
-    ]
+    return [server, *map(_reader_status, readers)]
+
+
+def _reader_status(reader: ReaderHandle) -> ProcessStatus:
+    return {
+        "pid": reader.pid,
+        "kind": SCANNER if reader.is_scanner else READER,
+        "is_ready": reader.is_ready,
+        "connections": reader.connection_count,
+        "queries_total": reader.status.queries_total,
+        "log_position": reader.status.applied_index,
+        "memory_bytes": reader.status.memory_bytes,
+        "resources": msgspec.structs.asdict(reader.status.resources),
+    }

@@ -4,6 +4,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.cli.admin_client import AdminClient
+from rewinddb.cli.system_tables import RESTORES
 from rewinddb.model.errors import ToolFailed
 from tests.backup.service.conftest import world  # noqa: F401  (a fixture)
 
@@ -26,8 +27,8 @@ def test_interrupt_cancels_only_a_job_without_effect(world, is_in_time):  # noqa
     request = {"to": "latest", "as": {"test.t": "test.copy"}}
     if is_in_time:
         with pytest.raises(ToolFailed, match="Cancelled"):
-            client.run_job("restores", request, "", quiet=True)
+            client.run_job(RESTORES, request, "", quiet=True)
     else:
-        assert client.run_job("restores", request, "", quiet=True)["state"] == "successful"
+        assert client.run_job(RESTORES, request, "", quiet=True)["state"] == "successful"
     world.until(lambda: world.history_service.restore_queue.running is None)
     assert ("copy" in world.ask(r.table_list())) != is_in_time
