@@ -9,6 +9,7 @@
     records, trees        the records of the metadata; B-trees and blobs
     block_file            one file as blocks, as of its last commit
     findings              how damage and loss are reported
+    tree_keys             the encoding of primary keys in the B-trees
 
 Invariant: the files are opened read-only, and are untrusted. Time and memory are bounded by their size.
 """

@@ -28,12 +28,12 @@ from rewinddb.migration.directories.hash_shard import HashShard, Row, ShardRepor
 from rewinddb.migration.directories.inspection import inspect_table, row_notices
 from rewinddb.migration.directories.server_directory import ServerDirectory
 from rewinddb.migration.directories.source import Source, SourceTable, open_source
+from rewinddb.migration.directories.tree_keys import END, START
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.model.log.effect import Effect
 from rewinddb.model.log.effect_types import CreateDatabase, SetWriteHook
-from rewinddb.model.rethinkdb.tree_keys import END, START
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.text.formatting import format_size, plural
 from rewinddb.model.users import USERS

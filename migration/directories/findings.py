@@ -5,8 +5,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from rewinddb.migration.directories.tree_keys import format_tree_key
 from rewinddb.model.errors import ReqlError, RewindError, UnfitArchive
-from rewinddb.model.rethinkdb.tree_keys import format_tree_key
 from rewinddb.model.text.formatting import plural
 
 MAX_SUMMARY_LINES: Final = 12

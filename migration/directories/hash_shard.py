@@ -20,11 +20,11 @@ from typing import Any, Final
 from rewinddb.migration.directories.block_file import NO_BLOCK, BlockFile
 from rewinddb.migration.directories.findings import Damaged, clause
 from rewinddb.migration.directories.records import RecordReader, Region, StoredIndex, Version
+from rewinddb.migration.directories.tree_keys import END, START, tree_key
 from rewinddb.migration.directories.trees import ALL_KEYS, HASH_SHARDS, BlockStore, KeyRange, Leaf, parse_leaf
 from rewinddb.model.errors import ReqlError, UnfitArchive
 from rewinddb.model.rethinkdb.serialization import NotUtf8, read_datum
 from rewinddb.model.rethinkdb.surrogates import ChangedRows, replace_surrogates
-from rewinddb.model.rethinkdb.tree_keys import END, START, tree_key
 from rewinddb.model.values import datum as d
 from rewinddb.model.values.keys import primary_key_bytes
 

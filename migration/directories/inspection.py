@@ -11,9 +11,9 @@ from rewinddb.migration.directories.findings import Finding, KeySpan
 from rewinddb.migration.directories.hash_shard import MAX_LISTED_KEYS, HashShard, Row, ShardReport
 from rewinddb.migration.directories.replicas import choose_sources
 from rewinddb.migration.directories.source import SourceTable
+from rewinddb.migration.directories.tree_keys import format_tree_key
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
 from rewinddb.model.rethinkdb.surrogates import ChangedRows
-from rewinddb.model.rethinkdb.tree_keys import format_tree_key
 from rewinddb.model.selection import TableName
 from rewinddb.model.text.formatting import plural
 

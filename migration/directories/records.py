@@ -12,9 +12,9 @@ from msgspec import Struct
 
 from rewinddb.migration.directories.block_file import VERSION_2_3, VERSION_2_4
 from rewinddb.migration.directories.findings import Damaged
+from rewinddb.migration.directories.tree_keys import END
 from rewinddb.model.rethinkdb.function_blob import INDEX_PREFIX, read_stored_hook, read_stored_index
 from rewinddb.model.rethinkdb.serialization import SerialReader
-from rewinddb.model.rethinkdb.tree_keys import END
 from rewinddb.model.selection import NAME
 from rewinddb.model.table_definition import MAX_SHARDS
 from rewinddb.model.users import Scope, UserGrants

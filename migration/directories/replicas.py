@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from rewinddb.migration.directories.records import NO_BRANCH, Contract, Region, TableState, Version
+from rewinddb.migration.directories.tree_keys import END, START
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
-from rewinddb.model.rethinkdb.tree_keys import END, START
 
 
 @dataclass

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol
 
 from rewinddb.migration.directories.block_file import AUXILIARY, BLOCK_BYTES, ID_BYTES, NO_BLOCK, SECTOR_BYTES
 from rewinddb.migration.directories.findings import Damaged
-from rewinddb.model.rethinkdb.tree_keys import END, START
+from rewinddb.migration.directories.tree_keys import END, START
 
 HASH_SHARDS: Final = 8
 VALUE_LIMIT: Final = 251  # of the blob in a leaf entry

@@ -586,9 +586,9 @@ def rethinkdb_files(directory):
     from rewinddb.migration.directories.block_file import BlockFile, BlockMap
     from rewinddb.migration.directories.hash_shard import HashShard, ShardReport, decode_row
     from rewinddb.migration.directories.records import RecordReader
+    from rewinddb.migration.directories.tree_keys import format_tree_key
     from rewinddb.migration.directories.trees import ALL_KEYS, BlockStore
     from rewinddb.model.rethinkdb.serialization import datum_bytes
-    from rewinddb.model.rethinkdb.tree_keys import format_tree_key
     from tests.migration.directories.kit import Recording
 
     recording = Recording("clean", directory)

@@ -12,8 +12,8 @@ import pytest
 
 from rewinddb.migration.directories.block_file import BlockFile
 from rewinddb.migration.directories.findings import UnsupportedFormat
+from rewinddb.migration.directories.tree_keys import END, START
 from rewinddb.migration.directories.trees import BlockStore, parse_leaf
-from rewinddb.model.rethinkdb.tree_keys import END, START
 from tests.migration.directories.kit import Reading, blocks_of, overwritten, replaced
 
 ORDERS, PEOPLE = "shop.orders", "shop.people"
