@@ -19,7 +19,7 @@ changes. It shows no row values, not even keys. `history` and `differences` are 
 import dataclasses
 import re
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from msgspec import UNSET, Struct
 from twisted.internet.defer import ensureDeferred
@@ -80,7 +80,7 @@ class ActivityRevision(Struct, frozen=True):
     time: str
 
 
-class SearchProgress(Struct, frozen=True):
+class SearchProgress(TypedDict):
     """The row ["progress", key] of a table that reads the log. `percent` is None unless that search is running."""
 
     percent: float | None
@@ -170,7 +170,7 @@ def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable
 
     def row(env: Env, key: Any) -> object:
         if (running := running_key(key)) is not None:
-            return SearchProgress(percents.get((env.user, repr(running))))
+            return SearchProgress(percent=percents.get((env.user, repr(running))))
         request = env.user, repr(key)
         try:
             return compute(env, key, lambda progress: percents.update({request: progress.percent or 0}))
