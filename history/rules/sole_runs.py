@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.history.rules.field_texts import ChangedField, changed_fields, value_of
+from rewinddb.history.rules.field_texts import ChangedField, RowComparer, value_of
 from rewinddb.history.rules.undo_rules import RowHistory, RowText, WriteRun
 from rewinddb.model.field_changes import Path, with_value
 from rewinddb.model.field_selection import FieldSelection
@@ -45,11 +45,12 @@ class SelectiveUndo:
 
     def __init__(self, fields: FieldSelection) -> None:
         self._fields = fields
+        self._compare = RowComparer()
         self._is_selected = lru_cache(CACHED_PATHS)(self._judge)
 
     def undo(self, run: SoleRun) -> tuple[RowText, list[ChangedField]] | None:
         """Returns the row after the undo, and the fields that it changes. None means that `undo_row` must decide."""
-        changes = changed_fields(run.after, run.before)
+        changes = self._compare(run.after, run.before)
         selected = []
         for change in changes:
             if (is_selected := self._is_selected(change[0])) is None:

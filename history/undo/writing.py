@@ -26,7 +26,7 @@ from rewinddb.history.queries.row_histories import (
 )
 from rewinddb.history.queries.undo_targets import WrittenTable
 from rewinddb.history.restore.writing import POLL_S, PipelinedData, ReceivedChunk
-from rewinddb.history.rules.field_texts import changed_fields
+from rewinddb.history.rules.field_texts import RowComparer
 from rewinddb.history.rules.sole_runs import SelectiveUndo, SoleRun
 from rewinddb.history.rules.undo_rules import EVERYTHING, RowHistory, UndoResult, undo_row
 from rewinddb.history.table_successors import successor_of
@@ -120,6 +120,7 @@ class UndoBatch:
 
     def __init__(self, job: UndoJob) -> None:
         self._job = job
+        self._compare = RowComparer()
         self.totals = UndoTotals(job)
         self.reverted: list[Sequence[RevertedItems]] = []
         self.conflicts: dict[str, list[FieldSample]] = {}
@@ -187,7 +188,7 @@ class UndoBatch:
             except ConstraintViolation:
                 break
             if is_dry:
-                totals.record_changes(table.name, key, changes or changed_fields(now, row), None)
+                totals.record_changes(table.name, key, changes or self._compare(now, row), None)
             elif changes is None:
                 self.reverted.append(((run.first, run.last, (), False),))
             else:

@@ -317,7 +317,7 @@ def merged_texts(pairs: Iterable[tuple[Members, Members]]) -> list[bytes] | None
 
 
 @lru_cache(maxsize=512)
-def _splitter_for(names: Fields) -> Callable[[bytes], Any]:
+def splitter_for(names: Fields) -> Callable[[bytes], Any]:
     """Returns a function that finds at least these members. Skipping the others halves the time for a small row."""
     if not all(name and name.isascii() for name in names):
         return _split_object  # msgspec confuses non-ASCII names with the empty name
@@ -327,7 +327,7 @@ def _splitter_for(names: Fields) -> Callable[[bytes], Any]:
 
 def differing_fields(names: Fields, old: bytes, new: bytes) -> Collection[str]:
     """Returns those of the fields whose texts differ between two rows, or all if a row cannot be split."""
-    split = _splitter_for(names) if len(new) < MIN_LAZY_BYTES else _cached_members
+    split = splitter_for(names) if len(new) < MIN_LAZY_BYTES else _cached_members
     try:
         before, now = split(old), split(new)
     except UNDECODABLE:

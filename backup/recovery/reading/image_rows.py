@@ -34,6 +34,7 @@ from rewinddb.storage.entry_blocks import entry_blocks, is_reusable
 from rewinddb.storage.layout import prefix_end, table_prefix
 from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
+from rewinddb.storage.rocks_views import columns
 from rewinddb.storage.table_sizes import estimate_row_bytes
 
 SCRATCH_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
@@ -177,10 +178,13 @@ class CheckpointRows(ImageRows):
         self, reader: RocksReader, prefix: bytes, ordered: list[bytes], keep: RowReducer, found: dict[bytes, bytes]
     ) -> int:
         """Adds rows to `found` by a scan, while most stored keys are requested. Returns how many keys that settles."""
-        at, high, limit = 0, prefix_end(prefix), KEYS_PER_READ
+        at, limit = 0, KEYS_PER_READ
+        if len(ordered) < KEYS_PER_READ:
+            return at
         with blaming_checkpoint(self.folder.name):
-            while len(ordered) - at >= KEYS_PER_READ:
-                keys, rows = reader.scan_chunk(prefix + ordered[at], high, limit, skip=len(prefix))
+            next_rows = reader.row_reader(prefix + ordered[0], prefix + ordered[-1] + b"\0")
+            while at < len(ordered):
+                keys, rows = columns(next_rows(limit), len(prefix))
                 end = bisect_right(ordered, keys[-1], at) if len(keys) == limit else len(ordered)
                 requested, at, size = ordered[at:end], end, sum(map(len, rows))
                 if requested != keys:

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from rewinddb.history.rules.field_texts import changed_fields, value_of
+from rewinddb.history.rules.field_texts import RowComparer, changed_fields, value_of
 from rewinddb.history.rules.sole_runs import SelectiveUndo, SoleRun
 from rewinddb.history.rules.undo_rules import HistoryBuilder, Reverted, undo_row
 from rewinddb.model.field_changes import MISSING, is_plain_object, is_same
@@ -61,6 +61,19 @@ def differences(old, new, path=()):
             yield from differences(old.get(name, MISSING), new.get(name, MISSING), (*path, name))
     elif not is_same(old, new):
         yield path, *(None if one is MISSING else d.dumps(one) for one in (old, new))
+
+
+@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("seed", range(5))
+def test_expected_field_changes_no_comparison(seed, name):
+    rng, compare = random.Random(seed), RowComparer()
+    for run in some_runs(rng):
+        row, outer = value_of(run.before or run.after), rng.choice(NAMES)
+        other = row | {name: some_value(rng, 1)}
+        compare(d.dumps(row | {name: 1}), d.dumps(row | {name: 2}))
+        rows = rng.choice([(row, other), (row | {outer: row}, row | {outer: other}), (row, other | {outer: 7})])
+        old, new = rng.choice([map(d.dumps, rows), (run.before, run.after)])
+        assert old == new or compare(old, new) == changed_fields(old, new)
 
 
 @pytest.mark.parametrize("seed", range(5))
