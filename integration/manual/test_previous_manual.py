@@ -16,7 +16,9 @@ from tests.manual.steps import merge, steps_file
 
 pytestmark = pytest.mark.release
 
-INTENDED_BREAKS: dict[str, dict[str, str]] = {}
+INTENDED_BREAKS: dict[str, dict[str, str]] = {
+    "docs/retention.md": {"the newest 1 always stay": "the policy always keeps the newest backup"},
+}
 """By page, each text of its examples or test steps that no longer works, and what the upgrade notes replace it with."""
 
 

@@ -133,7 +133,7 @@ def test_image_with_missing_blocks_satisfies_no_rule(vault):
     vault.delete(f"images/{stamped(3)}/table/00000000")
     with pytest.raises(UnfitArchive, match=r"Nothing is deleted.*00000000 is missing"):
         expire(vault, KEEP_ONE, NOW_MS)
-    with pytest.raises(StillRequired, match="newest 1"):
+    with pytest.raises(StillRequired, match="newest backup"):
         delete_images(vault, [stamped(4)], RetentionPolicy(), NOW_MS)
     delete_images(vault, [stamped(3)], RetentionPolicy(), NOW_MS)
     assert expire(vault, KEEP_ONE, NOW_MS).expiry.images == ()

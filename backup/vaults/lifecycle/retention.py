@@ -199,13 +199,17 @@ def _last_proved(newest_first: Sequence[ImageManifest], kept: Collection[str]) -
             lacking |= unproved
 
 
+def _newest(count: int, kind: str = "backup") -> str:
+    return f"the newest {kind}" if count == 1 else f"the newest {count} {kind}s"
+
+
 def _retention_reason(image: ImageManifest, rank: int, newer_full: int, policy: RetentionPolicy, now_ms: int) -> str:
     if rank < policy.minimum_images:
-        return f"the newest {policy.minimum_images} always stay"
+        return f"the policy always keeps {_newest(policy.minimum_images)}"
     if policy.keep_images is not None and rank < policy.keep_images:
-        return f"the newest {policy.keep_images} are kept"
+        return f"the policy keeps {_newest(policy.keep_images)}"
     if policy.keep_full is not None and newer_full < policy.keep_full:
-        return f"the newest {policy.keep_full} full backups are kept, with those that follow them"
+        return f"the policy keeps {_newest(policy.keep_full, 'full backup')} and all later ones"
     if policy.keep_days is not None and image.time_ms >= now_ms - policy.keep_days * DAY_MS:
         return f"it is not older than {policy.keep_days:g} days"
     return ""

@@ -305,7 +305,7 @@ def test_only_restorable_images_count_as_kept(tmp_path, rows, damage, is_verifie
             with pytest.raises(UnfitArchive, match="Nothing is deleted"):
                 expire(vault, RetentionPolicy(keep_images=1), 1, is_dry)
         assert {image.image for image in list_contents(vault).images} >= {names[2]}
-    with pytest.raises(StillRequired, match="newest 1"):
+    with pytest.raises(StillRequired, match="newest backup"):
         delete_images(vault, [names[2]], RetentionPolicy(minimum_images=1), 1)
     delete_images(vault, [names[3]], RetentionPolicy(minimum_images=1), 1)
     assert [image.image for image in list_contents(vault).images] == names[:3]

@@ -21,6 +21,10 @@ NOW_MS = 100 * DAY_MS
 SELECTIONS = ((), (), (), ("a", "b"), ("b", "a"), ("a",))
 
 
+def newest(count):
+    return "the newest backup" if count == 1 else f"the newest {count} backups"
+
+
 def by_the_words(images, held, policy):
     """A model of the documented policy: the reason for keeping each base backup, and those that deletions rely on."""
     kept, relied_on = {}, set()
@@ -31,8 +35,8 @@ def by_the_words(images, held, policy):
         window = policy.window_days if image.is_whole_server else None
         is_in_window = window and all(NOW_MS - other.time_ms < window * DAY_MS for other in newer)
         reasons = (
-            (len(newer) < policy.minimum_images, f"the newest {policy.minimum_images} always stay"),
-            (len(newer) < (policy.keep_images or 0), f"the newest {policy.keep_images} are kept"),
+            (len(newer) < policy.minimum_images, f"the policy always keeps {newest(policy.minimum_images)}"),
+            (len(newer) < (policy.keep_images or 0), f"the policy keeps {newest(policy.keep_images)}"),
             (days <= (policy.keep_days or -1), f"it is not older than {policy.keep_days} days"),
             (is_in_window, "the recovery window needs it"),
             (image.image in held, "it is held"),
