@@ -101,13 +101,13 @@ nav:
       - Limits: docs/limits.md
       - ReQL compatibility: docs/compatibility.md
       - Differences from RethinkDB: docs/differences.md
-      - Storage formats: docs/formats.md
       - Performance: docs/performance.md
       - Backup performance: docs/backup-performance.md
       - Changelog: CHANGELOG.md
   - Internals:
       - Contributing: CONTRIBUTING.md
-      - Testing RewindDB: docs/testing.md
+      - Testing RewindDB: docs/development/testing.md
+      - Storage formats: docs/development/formats.md
       - Searches for bugs: docs/development/searches.md
       - Benchmarks: docs/development/benchmarks.md
       - Releases: docs/development/releases.md

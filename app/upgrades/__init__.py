@@ -4,6 +4,6 @@ Old forms that need no rewriting are recognized where they are read, as in `stor
 `storage/rocks_options.py` and `branches/provenance.py`.
 
 runner        runs the numbered migrations at startup, and records how many a directory has had
-migrations    the migrations, which docs/formats.md lists
+migrations    the migrations, which docs/development/formats.md lists
 old_files     rewrites old storage files while the server runs, because that can take hours
 """

@@ -1,7 +1,7 @@
 """The migrations of a data directory. Each must be safe to interrupt and to repeat, and must accept today's forms.
 
-Add one at the end of `MIGRATIONS`, and list it in docs/formats.md. While a member may still go back to the previous
-release, its result must be readable by that release.
+Add one at the end of `MIGRATIONS`, and list it in docs/development/formats.md. While a member may still go
+back to the previous release, its result must be readable by that release.
 """
 
 from collections.abc import Callable

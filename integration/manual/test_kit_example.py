@@ -1,4 +1,4 @@
-"""The example of docs/testing.md passes."""
+"""The example of docs/development/testing.md passes."""
 
 import pytest
 
@@ -7,6 +7,6 @@ from tests.manual.code_blocks import read_blocks
 
 @pytest.mark.extended
 def test_example_of_the_kit(tmp_path):
-    [example], names = [block for block in read_blocks("docs/testing.md") if block.file], {}
+    [example], names = [block for block in read_blocks("docs/development/testing.md") if block.file], {}
     exec(example.code, names)
     names["test_undrop_after_a_failover"](tmp_path)

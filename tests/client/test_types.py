@@ -98,8 +98,6 @@ def pyright(folder):
 def write_examples(folder):
     for page in written_pages():
         blocks = [block for block in read_blocks(page) if block.language == "python"]
-        if page == "docs/testing.md":  # its example uses the test kit
-            continue
         for block in blocks:
             if block.file:
                 (folder / block.file.rpartition("/")[2]).write_text(

@@ -15,7 +15,8 @@ TARGET_WORDS = [re.escape(word).replace("-", r"-\s*") for word in RECOVERY_TARGE
 TARGET_FORMS = r":\s+" + r"\s+".join(TARGET_WORDS) + r"(?:\s+(?=\[))?"
 GROUP = re.compile(r"^(\w.*):\n((?:  .*\n?)+)", re.MULTILINE)
 OPTION = re.compile(r"^  -.*(?:\n   .*)*", re.MULTILINE)
-MIN_REPEATED_OPTIONS = 3
+SETTING = re.compile(r"\[([a-z]+\.[a-z_]+)\]$")
+MIN_REPEATED_WORDS = 12
 
 
 def fenced(lines):
@@ -31,6 +32,12 @@ def prose(paragraph):
 
 def flags_of(options):
     return prose(", ".join(re.search(r"--[\w-]+", option)[0] for option in options))
+
+
+def flag_and_setting(option):
+    """Returns an option's flags and the name of its setting, whose description is in docs/settings.md."""
+    flags = re.split(r"\s{2,}", option.strip())[0]
+    return f"{flags:<28}  {SETTING.search(option)[1]}"
 
 
 class CommandHelps:
@@ -82,16 +89,19 @@ class CommandHelps:
         return parts
 
     def _options(self, name, options):
-        """Options that an earlier command has described are only named, if there are several."""
+        """Options that an earlier command has described are only named, unless their text is short."""
         owners = {option: self._first_described_by.setdefault(tuple(option.split()), name) for option in options}
         references = []
+        if same := [option for option in options if SETTING.search(option)]:
+            options = [option for option in options if option not in same]
+            references += ["These flags override [settings](settings.md):", fenced(map(flag_and_setting, same))]
         connection = [option.split() for option in OPTION.findall(self._shared["connection"])]
         if same := [option for option in options if option.split() in connection]:
             options = [option for option in options if option not in same]
             references.append(f"Connection options: {flags_of(same)}.")
         for other in dict.fromkeys(owners.values()):
             same = [option for option in options if owners[option] == other]
-            if other != name and len(same) >= MIN_REPEATED_OPTIONS:
+            if other != name and len(" ".join(same).split()) >= MIN_REPEATED_WORDS:
                 options = [option for option in options if option not in same]
                 references.append(f"As in [`{other}`](#{other.replace(' ', '-')}): {flags_of(same)}.")
         return [fenced(options), *references] if options else references

@@ -267,15 +267,20 @@ def python_api():
         "[The Python client](python-client.md) explains these names of `rewinddb`.",
         table(["Name", "Description"], [[f"`{name}`", text] for name, text in DESCRIPTIONS["python client"].items()]),
         "## Methods of the driver",
-        """`import rewinddb` adds methods to the official `rethinkdb` driver, whichever is imported first.
+        inspect.cleandoc(
+            """`import rewinddb` adds methods to the official `rethinkdb` driver, whichever is imported first.
 
-        Each method builds a query on a [system table](system-tables.md); execute it with `.run(conn)`. A job waits
-        unless `wait=False`, returns its row, and raises an error if it fails. Append `_` to a field name that is a
-        Python keyword: `as_`, `from_`. Below, `db` is `r.db(name)` and `table` is `r.table(name)`.""",
+            Each method builds a query on a [system table](system-tables.md); execute it with `.run(conn)`. A job waits
+            unless `wait=False`, returns its row, and raises an error if it fails. Append `_` to a field name that is a
+            Python keyword: `as_`, `from_`. Below, `db` is `r.db(name)` and `table` is `r.table(name)`."""
+        ),
         table(["Method", "Description"], rows),
         "## Faults of the official driver",
-        """`import rewinddb` fixes the driver's handling of passwords beyond Latin-1, of addresses in certificates, of
-        cancelled asyncio queries and of offsets such as -03:30. These faults remain, but the clients have none.""",
+        inspect.cleandoc(
+            """`import rewinddb` fixes the driver's handling of passwords beyond Latin-1, of addresses in certificates,
+            of cancelled asyncio queries and of offsets such as -03:30. The faults below remain, except with
+            RewindDB's clients."""
+        ),
         table(["Where", "Fault"], [list(row) for row in DESCRIPTIONS["driver faults"].items()]),
         "## Public names",
         inspect.cleandoc(
