@@ -107,6 +107,7 @@ nav:
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Testing RewindDB: docs/development/testing.md
+      - Tests of the guarantees: docs/development/guarantee-tests.md
       - Storage formats: docs/development/formats.md
       - Searches for bugs: docs/development/searches.md
       - Benchmarks: docs/development/benchmarks.md

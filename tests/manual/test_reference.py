@@ -97,7 +97,8 @@ def test_commands_page_names_each_option_under_its_command():
 
 
 def test_tests_named_in_the_guarantees_exist():
-    named = re.findall(r"`([\w/]+\.py)::(\w+)`", (DOCS / "guarantees.md").read_text(encoding="utf-8"))
+    page = (DOCS / "development/guarantee-tests.md").read_text(encoding="utf-8")
+    named = re.findall(r"`([\w/]+\.py)::(\w+)`", page)
     assert named
     assert all((ROOT / file).match("test_*.py") for file, _ in named)
     assert [(file, test) for file, test in named if f"def {test}(" not in (ROOT / file).read_text()] == []
