@@ -9,7 +9,8 @@ from rewinddb.cli.options import RECOVERY_TARGETS
 SHARED_GROUPS = {"connection": "Server to connect to", "vault": "Vault", "output": "General"}
 USUAL_GROUPS = ["connection", "output"]
 USUAL_EXIT_CODES = (
-    r"Exit codes: 0 success, 1 failure, 2 usage error(, or the rows were copied [^.]+)?\.( Any .* is a failure\.)?"
+    r"Exit codes: 0 (success|promoted), 1 (failure|refused or failed), 2 usage error"
+    r"(, or the rows were copied [^.]+)?\.( Any .* is a failure\.)?"
 )
 TARGET_WORDS = [re.escape(word).replace("-", r"-\s*") for word in RECOVERY_TARGETS.split()]  # click wraps at hyphens
 TARGET_FORMS = r":\s+" + r"\s+".join(TARGET_WORDS) + r"(?:\s+(?=\[))?"
@@ -32,6 +33,11 @@ def prose(paragraph):
 
 def flags_of(options):
     return prose(", ".join(re.search(r"--[\w-]+", option)[0] for option in options))
+
+
+def words_of(option):
+    """Returns what identifies an option. A command whose options also take `none` says so in its description."""
+    return tuple(option.replace(" N|none", " N").split())
 
 
 def flag_and_setting(option):
@@ -90,7 +96,7 @@ class CommandHelps:
 
     def _options(self, name, options):
         """Options that an earlier command has described are only named, unless their text is short."""
-        owners = {option: self._first_described_by.setdefault(tuple(option.split()), name) for option in options}
+        owners = {option: self._first_described_by.setdefault(words_of(option), name) for option in options}
         references = []
         if same := [option for option in options if SETTING.search(option)]:
             options = [option for option in options if option not in same]
