@@ -2,9 +2,10 @@
 
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.model.erasure import Erasure
@@ -12,8 +13,7 @@ from rewinddb.server.data.disk_monitor import DISK_NAME
 from rewinddb.server.data.disk_space import Space, measure
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Inherited:
+class Inherited(Struct, frozen=True, kw_only=True):
     """Inherited resources.
 
     Attributes:

@@ -2,9 +2,11 @@
 
 import os
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.app.conversion.location import Location, locate
 from rewinddb.app.daemonize import switch_user
@@ -14,8 +16,7 @@ from rewinddb.server.host.log_output import print_line, read_logging_config
 from rewinddb.server.host.rethinkdb_files import LOG_FILE
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Launch:
+class Launch(Struct, frozen=True, kw_only=True):
     """How a server was started.
 
     Attributes:

@@ -9,9 +9,10 @@ import re
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+
+from msgspec import Struct
 
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.documents import VAULTS
@@ -41,8 +42,7 @@ OpenLog = Callable[[int, Snapshot | None, Callable[[Iterator[bytes]], object]], 
 """Takes a `LogStore`'s `applied_index`, `installed` and `check_replay`. Changes nothing if it raises Corrupt."""
 
 
-@dataclass(frozen=True, slots=True)
-class CheckedFiles:
+class CheckedFiles(Struct, frozen=True):
     """The open log, and the storage directory to open. That is a placeholder if the rows are `unreadable`."""
 
     store: LogStore

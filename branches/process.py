@@ -8,7 +8,6 @@ import logging
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from importlib import import_module
 from itertools import count
 from multiprocessing import get_context
@@ -17,6 +16,7 @@ from multiprocessing.forkserver import ensure_running
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
@@ -68,14 +68,12 @@ def _socket_of(channel: Connection) -> Iterator[socket.socket]:
         carrier.detach()
 
 
-@dataclass(frozen=True, slots=True)
-class CallFailed:
+class CallFailed(Struct, frozen=True):
     message: str
     is_overloaded: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BranchLaunch:
+class BranchLaunch(Struct, frozen=True, kw_only=True):
     """The arguments of a branch's process.
 
     Attributes:
@@ -97,8 +95,7 @@ class BranchLaunch:
     accounts: ServerAccounts
 
 
-@dataclass(frozen=True, slots=True)
-class BranchEntryPoint:
+class BranchEntryPoint(Struct, frozen=True):
     """The main module of a branch's process, as for `python -m`. The fork server imports it in advance."""
 
     module: str

@@ -2,8 +2,9 @@
 
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from rewinddb.backup.vaults.format.access import NAME
 from rewinddb.branches.accounts import PASSWORD_BYTES
@@ -21,8 +22,7 @@ EXPIRES: Final = "expires"
 LATEST: Final = "latest"
 
 
-@dataclass(frozen=True, slots=True)
-class ParsedRequest:
+class ParsedRequest(Struct, frozen=True):
     """A request, and the generated password of `admin`, which is shown only once; "" if there is none."""
 
     request: BranchRequest

@@ -12,7 +12,6 @@ import shutil
 import socket
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -72,8 +71,7 @@ MEASURE_INTERVAL_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 20.0  # at shutdown, branch processes are killed after this time
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BranchHost:
+class BranchHost(msgspec.Struct, frozen=True, kw_only=True):
     """What branches need from their server.
 
     Attributes:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec import Struct
 
 from rewinddb.cli.bind_options import bound_addresses
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
@@ -75,8 +76,7 @@ class StartupOptions:
 OptionHandler = Callable[[StartupOptions, str, list[str]], None]  # (result, option name, values)
 
 
-@dataclass(frozen=True, slots=True)
-class RethinkdbOption:
+class RethinkdbOption(Struct, frozen=True):
     """An option of the `rethinkdb` command.
 
     Attributes:

@@ -15,7 +15,6 @@ each must be synced and applied before the next. The semantics follow etcd's raf
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -86,8 +85,7 @@ class Ready(msgspec.Struct):
         return bool(self.entries or self.hard_state or self.snapshot or self.messages_after_sync or self.own_messages)
 
 
-@dataclass(frozen=True, slots=True)
-class RaftStatus:
+class RaftStatus(msgspec.Struct, frozen=True):
     """A member's view of its group, for monitoring."""
 
     member_id: int

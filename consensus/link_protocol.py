@@ -143,8 +143,7 @@ class LinkIdentity:
     process: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class LinkLimits:
+class LinkLimits(msgspec.Struct, frozen=True):
     """The limits of links. Sizes in bytes, times in seconds."""
 
     frame_bytes: int = DEFAULT_FRAME_BYTES
@@ -163,8 +162,7 @@ class LinkLimits:
     snapshot_bytes: int = 1 << 44
 
 
-@dataclass(frozen=True, slots=True)
-class Peer:
+class Peer(msgspec.Struct, frozen=True):
     """The server at the other end of an established link."""
 
     member_id: int

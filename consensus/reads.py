@@ -8,23 +8,22 @@ sent later.
 """
 
 from collections import deque
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from rewinddb.consensus.messages import Message
 from rewinddb.consensus.quorum import joint_committed_index
 from rewinddb.consensus.tracker import Membership
 
 
-@dataclass(frozen=True, slots=True)
-class ReadState:
+class ReadState(Struct, frozen=True):
     """A read that may be served once `index` is applied. `context` identifies the request."""
 
     index: int
     context: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class WaitingRead:
+class WaitingRead(Struct, frozen=True):
     """A pending read request and the commit index when the leader received it."""
 
     request: Message

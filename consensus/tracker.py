@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
+from msgspec import Struct
+
 from rewinddb.consensus.messages import UNLIMITED, ConfState
 from rewinddb.consensus.quorum import Vote, joint_vote_result, majority_of
 
@@ -162,8 +164,7 @@ class Progress:
         return self.flow_paused or self.flow is Flow.SNAPSHOT
 
 
-@dataclass(frozen=True, slots=True)
-class Membership:
+class Membership(Struct, frozen=True):
     """The voters and learners. `outgoing` is non-empty in a joint configuration.
 
     A voter being demoted stays a voter of the outgoing half and is listed in `learners_next`, so that no member is both

@@ -54,8 +54,7 @@ class Database:
     tables: dict[str, Table] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class KeptTable:
+class KeptTable(msgspec.Struct, frozen=True):
     """A dropped table whose rows are still stored (`model/kept_tables`).
 
     Attributes:

@@ -7,10 +7,11 @@ The list holds keyed hashes of primary keys. Their secret is stored with them, s
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import compress
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document
@@ -89,8 +90,7 @@ class Erasure(Document, frozen=True, kw_only=True):
 ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted
 
 
-@dataclass(frozen=True, slots=True)
-class ErasedKeys:
+class ErasedKeys(Struct, frozen=True):
     """The keys that some erasures cover in one table."""
 
     parts: tuple[KeyDigests, ...]

@@ -1,10 +1,10 @@
 """An address on which a port listens."""
 
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 
-@dataclass(frozen=True, slots=True)
-class ListenAddress:
+class ListenAddress(Struct, frozen=True):
     """`host` is a name or an IP address. An implied one was not named by the operator, and may be unavailable."""
 
     host: str

@@ -7,8 +7,9 @@ repair, and finds nothing, sends `tables: []` or `key: null`.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from rewinddb.model.documents import Document, replace
 from rewinddb.model.errors import BadSetting
@@ -25,8 +26,7 @@ LISTS: Final = {"databases": "database", "tables": "table", "keys": "key", "quer
 SELECTORS: Final = (*LISTS, *LISTS.values(), "user", "address", "where", "tags")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RepairSelection:
+class RepairSelection(Struct, frozen=True, kw_only=True):
     """The selectors of one request. One that was not given is None, and none is empty.
 
     Attributes:

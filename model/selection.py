@@ -5,8 +5,9 @@ Names are validated here, so that no other code has to handle dots, slashes or s
 
 import re
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.text.suggestions import did_you_mean
@@ -36,8 +37,7 @@ def parse_name(text: str) -> TableName:
     return TableName(database, table if dot else None)
 
 
-@dataclass(frozen=True)
-class Selection:
+class Selection(Struct, frozen=True):
     """The selected databases and tables; everything if `names` is empty."""
 
     names: tuple[TableName, ...] = ()
@@ -67,8 +67,7 @@ class Selection:
         return sorted(name for name in present if self.holds(name.database, name.table or ""))
 
 
-@dataclass(frozen=True)
-class Renames:
+class Renames(Struct, frozen=True):
     """The renames of `--as FROM=TO`, for databases and for tables. A table may move to another database.
 
     Attributes:

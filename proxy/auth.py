@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from msgspec import Struct
+
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.users import StoredCredential, StoredKeys
 from rewinddb.operating_system.os_calls import monotonic_seconds
@@ -27,8 +29,7 @@ Keys = tuple[bytes, bytes]
 """(StoredKey, ServerKey) of RFC 5802."""
 
 
-@dataclass(frozen=True, slots=True)
-class Credential:
+class Credential(Struct, frozen=True):
     """The stored form of a password (RFC 5802). It can verify a password but cannot be used to log in.
 
     Attributes:

@@ -9,11 +9,11 @@ import os
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, Protocol
 
 import orjson
+from msgspec import Struct
 from twisted.internet import defer
 
 from rewinddb.model.clocks import MonotonicClock
@@ -40,8 +40,7 @@ log = logging.getLogger("rewinddb.proxy")
 FAILURE_LOG_INTERVAL_S: Final = 10.0  # failed noreply queries get two lines in this time
 
 
-@dataclass(frozen=True, slots=True)
-class ClientLimits:
+class ClientLimits(Struct, frozen=True):
     """Per-connection and server-wide limits."""
 
     max_connections: int = 10_000
@@ -87,8 +86,7 @@ class ClientConnection(Protocol):
         """Closes immediately."""
 
 
-@dataclass(frozen=True, slots=True)
-class RunningQuery:
+class RunningQuery(Struct, frozen=True):
     """A row of `rethinkdb.jobs`. `body` is the query's JSON text; `duration_s` is the time since its START."""
 
     query_id: str

@@ -8,10 +8,10 @@ import logging
 import re
 import struct
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 import orjson
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
@@ -90,8 +90,7 @@ class AuthLink(asyncio.StreamReaderProtocol):
         return await _read_message(self._reader)
 
 
-@dataclass(frozen=True, slots=True)
-class LoginClient:
+class LoginClient(Struct, frozen=True):
     """The callbacks of the client's connection.
 
     Attributes:

@@ -18,10 +18,10 @@ import hmac
 import re
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 import orjson
+from msgspec import Struct
 
 MAGIC_BYTES: Final = 4
 MAGIC_V0_1: Final = 0x3F61BA36
@@ -78,8 +78,7 @@ class Authenticator(Protocol):
         """Records the outcome of an attempt."""
 
 
-@dataclass(frozen=True, slots=True)
-class HandshakeDone:
+class HandshakeDone(Struct, frozen=True):
     """The handshake succeeded. `rest` holds query bytes received with its last message."""
 
     user: str
@@ -87,16 +86,14 @@ class HandshakeDone:
     rest: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class CheckKey:
+class CheckKey(Struct, frozen=True):
     """`key` has to be compared with the password of `user`, which may take milliseconds; then call `key_checked`."""
 
     user: str
     key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class DelegateLogin:
+class DelegateLogin(Struct, frozen=True):
     """Authentication of `user` is delegated to an upstream server, which ends this handshake.
 
     The upstream server receives `message` and all later input. `rest` is what arrived after the message.
@@ -107,15 +104,13 @@ class DelegateLogin:
     rest: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class DelayLogin:
+class DelayLogin(Struct, frozen=True):
     """Pause reading for this time, then call `resume_after_delay`."""
 
     seconds: float
 
 
-@dataclass(frozen=True, slots=True)
-class HandshakeFailed:
+class HandshakeFailed(Struct, frozen=True):
     """The handshake failed: flush and close the connection. `reason` is for the log and contains no secret."""
 
     reason: str

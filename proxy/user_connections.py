@@ -6,8 +6,9 @@ A connection counts toward its user's limit from login to close, whichever serve
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Any, Final, Protocol
+
+from msgspec import Struct
 
 from rewinddb.operating_system import open_files
 from rewinddb.proxy.user_slots import UserSlots
@@ -36,8 +37,7 @@ def no_limits(user: str) -> None:
     """The `UserLimitsLookup` of a server whose users have no limits."""
 
 
-@dataclass(frozen=True, slots=True)
-class OpenConnection:
+class OpenConnection(Struct, frozen=True):
     """A row of `rethinkdb.connections`.
 
     Attributes:

@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
+
+from msgspec import Struct
 
 if TYPE_CHECKING:  # worker processes import modules that name the context, and need none of these
     from twisted.internet.defer import Deferred
@@ -28,8 +29,7 @@ if TYPE_CHECKING:  # worker processes import modules that name the context, and 
     from rewinddb.storage.machine import Machine
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServerContext:
+class ServerContext(Struct, frozen=True, kw_only=True):
     """Built once by `app.assembly`, before any feature. Use its components only on the reactor thread.
 
     Attributes:

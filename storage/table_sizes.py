@@ -7,9 +7,10 @@ such a file get their estimated compressed size, which comes from a sample of th
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from math import inf
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
@@ -34,8 +35,7 @@ MANY_TABLES: Final = 200  # an estimate visits all tables, so from this many on 
 MAX_AGE_S: Final = 5.0  # for this long
 
 
-@dataclass(frozen=True, slots=True)
-class _Sample:
+class _Sample(Struct, frozen=True):
     """`row_bytes` is the mean compressed entry size; `files` is the hash of the file set when it was sampled."""
 
     row_bytes: float

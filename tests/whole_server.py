@@ -9,7 +9,7 @@ The driver and the commands block, so such a test runs in a thread while the rea
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from copy import replace
 from functools import wraps
 from pathlib import Path
 from typing import Any

@@ -19,8 +19,10 @@ import os
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
+
+from msgspec import Struct
 
 from rewinddb.model.errors import Corrupt
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
@@ -44,8 +46,7 @@ from rewinddb.wal.segment import LOG_ID_BYTES, Segment, SegmentHeader, decode_he
 from rewinddb.wal.synced_end import read_synced_end
 
 
-@dataclass(frozen=True, slots=True)
-class Salvage:
+class Salvage(Struct, frozen=True):
     """The files to remove, and the one to rewrite with its new contents. The log then begins at `first_index`."""
 
     removed: list[Path]

@@ -13,10 +13,9 @@ The directory gets new IDs before anything else changes, and every step can be r
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import Final
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, ExpectedLabel, VaultDocument, parse_backup
 from rewinddb.backup.vaults.format.locations import local_directory
@@ -102,8 +101,7 @@ def separate(
         )
 
 
-@dataclass(frozen=True, slots=True)
-class LogEnd:
+class LogEnd(Struct, frozen=True):
     """The end of a log. `conf` includes unapplied changes; `last_ms` is the last timestamp, or 0."""
 
     conf: ConfState

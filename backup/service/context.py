@@ -1,10 +1,10 @@
 """The services and settings that the components of the backup service share."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.succession import Succession, succession_of
@@ -14,8 +14,7 @@ from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupContext:
+class BackupContext(Struct, frozen=True, kw_only=True):
     """Built once by `BackupService`.
 
     Attributes:

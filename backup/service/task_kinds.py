@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol, override
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import TaskJob, VaultDocument
 from rewinddb.backup.service.vault_inventory import VaultInventory
@@ -49,8 +49,7 @@ class RecoveryFile(Protocol):
         """Returns why a recovery would fail, or "" if it would not, or if a drill of these vaults does not cover it."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaskInput:
+class TaskInput(Struct, frozen=True, kw_only=True):
     """What a request for one vault is built from.
 
     Attributes:

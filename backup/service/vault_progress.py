@@ -4,8 +4,9 @@ A demotion and a clean shutdown use this, so that a standby or a restore gets th
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.backup.service.archiver import REFUSED, Archiver
 from rewinddb.backup.service.context import BackupContext
@@ -15,8 +16,7 @@ from rewinddb.backup.service.summary import VaultSummary
 POLL_INTERVAL_S: Final = 0.01
 
 
-@dataclass(frozen=True, slots=True)
-class VaultBehind:
+class VaultBehind(Struct, frozen=True):
     """A vault that is not known to have the log entries `first_index` to `last_index`. `error` may be ""."""
 
     name: str

@@ -9,9 +9,10 @@ import shutil
 import tempfile
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, FILTERS_DIR
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
@@ -46,8 +47,7 @@ RENEWAL_BYTES: Final = 6 * MAX_MANIFEST_BYTES  # a new manifest briefly takes up
 NOT_SEARCHED: Final = ("branches", "superseded-", LOST_AND_FOUND)  # other data sets, and what only root can read
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PurgePorts:
+class PurgePorts(Struct, frozen=True, kw_only=True):
     """`unlink_copies` makes caches and reader processes give up their links to the storage files."""
 
     checkpoints: CheckpointManager

@@ -6,9 +6,10 @@ Of any other covered table, only the past is left.
 
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
@@ -31,8 +32,7 @@ class Relation(Enum):
     UNDECIDED = auto()  # an earlier release may have connected them
 
 
-@dataclass(frozen=True, slots=True)
-class Coverage:
+class Coverage(Struct, frozen=True):
     """The tables that an erasure covers for some of its keys, and the related ones that it spares, by ID."""
 
     keys: KeyDigests

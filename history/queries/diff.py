@@ -47,8 +47,7 @@ DELETED: Final = "deleted"
 CHANGED: Final = "changed"
 
 
-@dataclass(frozen=True, slots=True)
-class DiffPage:
+class DiffPage(Struct, frozen=True):
     """A page of a table's changed keys. `limit` is None for all; `rows` includes the old and new rows."""
 
     skip: int = 0
@@ -167,8 +166,7 @@ def changed_fields(old: Any, new: Any, path: tuple[str, ...] = ()) -> Iterator[t
             yield (*path, name)
 
 
-@dataclass(frozen=True, slots=True)
-class DiffResult:
+class DiffResult(Struct, frozen=True):
     """The result of a comparison.
 
     Attributes:

@@ -92,8 +92,7 @@ class ShapeFilter:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Boundary:
+class Boundary(Struct, frozen=True):
     """The first or last targeted write: its entry, and the number of its query among those of that entry."""
 
     log_index: int

@@ -10,7 +10,8 @@ Single rows go into a table that has other rows too, where a denial would be wro
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -31,8 +32,7 @@ from rewinddb.reql.context.historical_permissions import (
 from rewinddb.reql.context.permissions import ADMIN, LOCAL
 
 
-@dataclass(frozen=True, slots=True)
-class TableCopy:
+class TableCopy(Struct, frozen=True):
     """A restored table (its display name, database UUID and table UUID) and its original."""
 
     original: HistoricalTable

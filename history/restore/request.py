@@ -4,7 +4,6 @@ An invalid request is rejected before anything is read or written.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import product
 from typing import Any, Final, NamedTuple
 
@@ -267,8 +266,7 @@ def _renames(given: Any) -> dict[str, str]:
     return given
 
 
-@dataclass(frozen=True, slots=True)
-class TableToRestore:
+class TableToRestore(Struct, frozen=True):
     """A table to restore: its definition at the target, and its new name."""
 
     source: PastTable

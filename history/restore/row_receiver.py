@@ -15,6 +15,7 @@ from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
@@ -41,8 +42,7 @@ COMPACTION_WAIT_S: Final = 300.0  # on a busy machine, compactions get a tenth o
 ROOM_POLL_S: Final = 0.2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestorePorts:
+class RestorePorts(Struct, frozen=True, kw_only=True):
     """The server components that restores and undos use. `stall_s` is the timeout for a silent worker."""
 
     data: PipelinedData

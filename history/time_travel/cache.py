@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
@@ -46,8 +47,7 @@ IDLE_S: Final = 600.0  # a point is closed after this time without reads
 BUSY_S: Final = 10.0  # a query that has not read for this long does not prevent eviction
 
 
-@dataclass(frozen=True, slots=True)
-class _TableVersion:
+class _TableVersion(Struct, frozen=True):
     """A table whose rows are the same from `first_index` to `last_index`, with these secondary indexes."""
 
     first_index: int

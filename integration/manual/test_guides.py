@@ -3,7 +3,7 @@
 import re
 import subprocess
 import sys
-from dataclasses import replace
+from copy import replace
 from functools import partial
 
 import pytest

@@ -5,7 +5,7 @@ import re
 import tempfile
 import time
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

@@ -12,10 +12,9 @@ A failure before step 4 leaves the owner in place. After it, the successor owns 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, Struct, UnsetType
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
@@ -75,8 +74,7 @@ class CutoverJob(JobDocument, frozen=True, kw_only=True):
 CUTOVERS: Final = DocumentCollection("cut_overs", CutoverJob)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CutoverContext:
+class CutoverContext(Struct, frozen=True, kw_only=True):
     """What the steps need of a server.
 
     Attributes:

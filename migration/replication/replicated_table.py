@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from rewinddb.migration.replication.table_proofs import TableProofs
 from rewinddb.migration.replication.worker.comparison import TableComparison
 from rewinddb.migration.replication.worker.merge import TableMerge
@@ -12,8 +14,7 @@ from rewinddb.migration.replication.worker.merge import TableMerge
 DROP_NOTICE_S: Final = 5.0  # a feed that ended longer before its table vanished had another reason
 
 
-@dataclass(frozen=True, slots=True)
-class ComparisonResult:
+class ComparisonResult(Struct, frozen=True):
     """The result of a finished comparison.
 
     Attributes:

@@ -1,9 +1,9 @@
 """Gives the jobs that write to the source its address and tables, and runs their workers."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred, ensureDeferred
 
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
@@ -21,8 +21,7 @@ from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import Job
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SourceContext:
+class SourceContext(Struct, frozen=True, kw_only=True):
     """The parts of the server that a restore, undo or erasure at the source uses."""
 
     settings: Settings

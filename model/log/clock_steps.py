@@ -10,6 +10,8 @@ from dataclasses import asdict, dataclass
 from itertools import accumulate
 from typing import Any, Final
 
+from msgspec import Struct
+
 from rewinddb.model.log.effect import Effect
 from rewinddb.model.log.effect_types import DeleteSystem, PutSystem
 
@@ -34,8 +36,7 @@ class ClockStep:
     by_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class SkewedRange:
+class SkewedRange(Struct, frozen=True):
     """A range of entries whose timestamps are `ahead_ms` too late (too early if negative)."""
 
     first_index: int

@@ -26,10 +26,11 @@ Catalog effects carry no mark. They are preceded by the deletion of a system doc
 import json
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from enum import Enum, auto
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
+
+from msgspec import Struct
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.log.effect import DELETE_ROW, PUT_ROW, Effect, Kind
@@ -71,8 +72,7 @@ class Origin(NamedTuple):
         return self.user, self.text
 
 
-@dataclass(frozen=True, slots=True)
-class UnknownOrigin:
+class UnknownOrigin(Struct, frozen=True):
     """An origin that the log lacks, in whole or in part. Two writes with equal ones may come from different clients.
 
     Attributes:

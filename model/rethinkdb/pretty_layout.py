@@ -9,26 +9,25 @@ any nest always taken.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from msgspec import Struct
+
 _WORD = 1 << 64
 
 
-@dataclass(frozen=True, slots=True)
-class Break:
+class Break(Struct, frozen=True):
     """An optional line break: prints `flat` if not taken, else a newline and `after`. `flat=None` forces it."""
 
     flat: str | None
     after: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Nest:
+class Nest(Struct, frozen=True):
     """Lines inside start at the column where it begins; it is broken as a whole or not at all."""
 
     child: Doc
 
 
-@dataclass(frozen=True, slots=True)
-class _End:
+class _End(Struct, frozen=True):
     """Where a Nest ends, in the flat sequence."""
 
 

@@ -11,8 +11,9 @@ optional breaks and indentations, which is then laid out. The caller's `names` m
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from rewinddb.model.rethinkdb.function_blob import FunctionBlob
 from rewinddb.model.rethinkdb.pretty_layout import COMMA, DOT, NEWLINE, SPACE, Doc, Nest, joined, lay_out
@@ -77,8 +78,7 @@ def _variable_name(number: int) -> str:
     return f"_var{-number}" if number < 0 else f"var{number}"
 
 
-@dataclass(frozen=True, slots=True)
-class _Term:
+class _Term(Struct, frozen=True):
     """A destructured term. `value` is set only for a DATUM."""
 
     name: str

@@ -10,8 +10,9 @@ names are trusted. A missing header never grants trust.
 import ipaddress
 import re
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([^\s:/?#@\[\]\\,]+))(?::([0-9]{0,5}))?", re.IGNORECASE)
 _ORIGIN: Final = re.compile(r"(https?)://([^/]*)", re.IGNORECASE)
@@ -33,8 +34,7 @@ class CrossSiteRequest(ValueError):
     """The request is cross-site."""
 
 
-@dataclass(frozen=True, slots=True)
-class RequestOrigin:
+class RequestOrigin(Struct, frozen=True):
     """The origin of a request.
 
     Attributes:

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec import Struct
 from twisted.internet import defer, threads
 
 from rewinddb.model.clocks import MonotonicClock
@@ -95,8 +96,7 @@ class WebSessions:
         return base64.urlsafe_b64encode(self._random_bytes(_KEY_BYTES)).decode()
 
 
-@dataclass(frozen=True, slots=True)
-class RequestCredentials:
+class RequestCredentials(Struct, frozen=True):
     """The origin and credentials of a request. Absent credentials are None."""
 
     origin: RequestOrigin

@@ -10,7 +10,6 @@ nobody could see or revoke them. The same holds for a database. A grant on such 
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import cached_property
 from itertools import count
 from typing import Any, Final
@@ -64,8 +63,7 @@ class DroppedObject(Document, frozen=True, kw_only=True, omit_defaults=True):
 DROPPED_GRANTS: Final = Collection(DROPPED_COLLECTION, DroppedObject)
 
 
-@dataclass(frozen=True, slots=True)
-class HistoricalTable:
+class HistoricalTable(msgspec.Struct, frozen=True):
     """A table as it was identified at some past time, or a database if `table` is None."""
 
     database: str

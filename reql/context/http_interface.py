@@ -4,11 +4,11 @@ The client (`server/external/http_client`) decides which addresses may be reache
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 
-@dataclass(slots=True, frozen=True)
-class HttpCredentials:
+class HttpCredentials(Struct, frozen=True):
     """HTTP credentials. `kind` is "basic" or "digest"."""
 
     kind: str
@@ -16,8 +16,7 @@ class HttpCredentials:
     password: str
 
 
-@dataclass(slots=True, frozen=True)
-class HttpRequest:
+class HttpRequest(Struct, frozen=True):
     """`url` is complete and encoded. `header` holds whole lines. `cookies` come from an earlier HttpResponse."""
 
     method: str
@@ -32,8 +31,7 @@ class HttpRequest:
     verify: bool = True
 
 
-@dataclass(slots=True, frozen=True)
-class HttpResponse:
+class HttpResponse(Struct, frozen=True):
     """The final response, after redirects, authentication and retries. `header` is as received."""
 
     status: int

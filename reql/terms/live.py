@@ -3,10 +3,10 @@
 `reql/feeds/live` is the subscriber's side, and `server/data/live` decides when the read runs again.
 """
 
-from dataclasses import dataclass
 from typing import Any, Final
 
 import orjson
+from msgspec import Struct
 
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlResourceLimitError
 from rewinddb.model.exact_bytes import compact_copy
@@ -34,8 +34,7 @@ def is_live(optargs: dict[str, Any]) -> bool:
     return optargs.get(LIVE) is True or optargs.get("squash") == LIVE
 
 
-@dataclass(frozen=True, slots=True)
-class LiveRead:
+class LiveRead(Struct, frozen=True):
     """The compiled argument of `changes(live=True)`.
 
     Attributes:

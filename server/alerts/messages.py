@@ -4,13 +4,13 @@ Every message about an alert carries the same key, so that receivers can dedupli
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from email.message import EmailMessage
 from email.utils import format_datetime
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from rewinddb.model.text.escaping import escape_line
@@ -41,8 +41,7 @@ CHAT_LENGTH: Final = 2000  # Discord's limit. Rocket.Chat's is 5,000 by default,
 MAX_SERVER_LENGTH: Final = 100  # of its name, which begins each line of a chat message
 
 
-@dataclass(frozen=True, slots=True)
-class AlertSource:
+class AlertSource(Struct, frozen=True):
     """The sending server's name and cluster."""
 
     server: str

@@ -10,9 +10,9 @@ A target is notified whenever an alert's state differs from the one that it last
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from rewinddb.model.documents import replace
@@ -30,8 +30,7 @@ Targets = Mapping[str, bool]
 """Target name -> whether it receives only critical alerts."""
 
 
-@dataclass(frozen=True, slots=True)
-class AlertDelays:
+class AlertDelays(Struct, frozen=True):
     """The settings `alerts.begin_after_ms` and `alerts.end_after_ms`, in seconds."""
 
     begin_after_s: float

@@ -8,7 +8,6 @@ This module does no I/O. Nothing is ever concluded from the absence of a respons
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
 
@@ -150,29 +149,25 @@ PeerStates = Mapping[str, PeerState | None]
 """By address in `cluster.peers`; None for a server that did not respond."""
 
 
-@dataclass(frozen=True, slots=True)
-class Wait:
+class Wait(msgspec.Struct, frozen=True):
     """Nothing can be done yet. `reason` is shown to the operator."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class RequestAdmission:
+class RequestAdmission(msgspec.Struct, frozen=True):
     """A cluster exists: request admission from these members."""
 
     names: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StartAsFounder:
+class StartAsFounder(msgspec.Struct, frozen=True):
     """The cluster is founded, and this server is one of its first members."""
 
     cluster: ClusterProposal
 
 
-@dataclass(frozen=True, slots=True)
-class Propose:
+class Propose(msgspec.Struct, frozen=True):
     """All servers respond and know of no cluster, and this server is the proposer."""
 
     ballot: Ballot

@@ -14,6 +14,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
+from msgspec import Struct
+
 from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
 from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.catalog import Catalog
@@ -139,8 +141,7 @@ class LocalMember:
     features: tuple[str, ...] = MEMBER_FEATURES
 
 
-@dataclass(frozen=True, slots=True)
-class FollowerProgress:
+class FollowerProgress(Struct, frozen=True):
     """The leader's view of another member: its match index and whether it responds."""
 
     match: int

@@ -5,27 +5,25 @@ DESIGN.md has the rules. This module does no I/O.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.server.cluster.discovery_protocol import PeerState, Wait
 from rewinddb.server.cluster.members import is_quorum
 
 
-@dataclass(frozen=True, slots=True)
-class ResumeMembership:
+class ResumeMembership(Struct, frozen=True):
     """Start normally, as a member of the existing cluster."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class FoundNewCluster:
+class FoundNewCluster(Struct, frozen=True):
     """Found the new cluster with this server's data."""
 
 
-@dataclass(frozen=True, slots=True)
-class JoinNewCluster:
+class JoinNewCluster(Struct, frozen=True):
     """Another survivor has founded the new cluster: join it as an empty server."""
 
     founder: str

@@ -16,10 +16,10 @@ shortage ends, and the fence's refusal remains.
 
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
+from msgspec import Struct
 from twisted.internet.task import deferLater
 
 from rewinddb.model.errors import ReqlOpFailedError
@@ -49,8 +49,7 @@ class _Refusal(NamedTuple):
     writable_collections: Collection[str]
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class WriteHold:
+class WriteHold(Struct, frozen=True, eq=False):
     """Pauses writes without failing them. System documents in `writable_collections` are exempt.
 
     It stops a query at its first write, when it has had no effect. The query runs again once all holds have ended.

@@ -6,10 +6,11 @@ is recorded in `reads`.
 
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NoReturn
 from weakref import proxy
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
@@ -26,8 +27,7 @@ from rewinddb.server.data.read_set import ReadSet, RowId
 END: Final = b"\xff" * 8  # above all keys
 
 
-@dataclass(frozen=True, slots=True)
-class AtomicLimits:
+class AtomicLimits(Struct, frozen=True):
     """The limits of one atomic query. A row counts with its key and the larger of its old and new text."""
 
     rows: int = 10_000

@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Final
 
+from msgspec import Struct
+
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS
 TOLERANCE: Final = 2 * SECOND  # clocks within this tolerance agree; more than a leap second
@@ -22,8 +24,7 @@ CONFIRM_S: Final = 86_400  # retention ignores a forward jump for this long
 MAX_JUMPS: Final = 16
 
 
-@dataclass(frozen=True, slots=True)
-class Disagreement:
+class Disagreement(Struct, frozen=True):
     """An ongoing disagreement: since `since`, system time has been `skew` ahead of the log clock.
 
     `is_agreed` means that a majority of the members' clocks show that time.
@@ -34,8 +35,7 @@ class Disagreement:
     is_agreed: bool
 
 
-@dataclass(frozen=True, slots=True)
-class TimeStep:
+class TimeStep(Struct, frozen=True):
     """A step of the log clock from `before_ms` to `after_ms`."""
 
     before_ms: int

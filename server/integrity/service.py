@@ -2,11 +2,11 @@
 
 import logging
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.documents import Row, to_datum
@@ -39,8 +39,7 @@ DRAIN_S: Final = 5.0  # how long the writes in progress may delay reopening soun
 REOPEN_RETRY_S: Final = 10.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class IntegrityPorts:
+class IntegrityPorts(Struct, frozen=True, kw_only=True):
     """What the service needs from the packages above it.
 
     Attributes:

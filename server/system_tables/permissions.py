@@ -4,8 +4,9 @@ Permissions are stored in the user's document, so they are deleted with the user
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Any, NotRequired, TypedDict
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
@@ -54,8 +55,7 @@ def permission_rows(catalog: Catalog, name_of: SystemTableName, identifier_forma
     return (_row(names, user, *grant) for user in users for grant in _grants(names, user))
 
 
-@dataclass(frozen=True, slots=True)
-class _IdentifierFormatter:
+class _IdentifierFormatter(Struct, frozen=True):
     """Formats database and table identifiers for rows. `identifier_format` is "name" or "uuid"."""
 
     catalog: Catalog

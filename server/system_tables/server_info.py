@@ -8,6 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
+from msgspec import Struct
+
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.reql.terms.layouts import DEFAULT_TAG, TaggedServer
@@ -46,8 +48,7 @@ class ServerInfo:
     advertised: tuple[tuple[str, int], ...] = ()  # (host, port or 0), from `cluster.advertise` and `cluster.aliases`
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterServer:
+class ClusterServer(Struct, frozen=True):
     """A server of the cluster.
 
     Attributes:

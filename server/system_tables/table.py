@@ -13,6 +13,8 @@ from functools import lru_cache
 from typing import Any, Final, cast
 from uuid import UUID, uuid5
 
+from msgspec import Struct
+
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ReqlOpFailedError
@@ -90,8 +92,7 @@ WriteRow = Callable[[RowChange], Row | None]
 """Performs a change, or raises ReqlRuntimeError. Returns the resulting row to show, or None if there is none."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PerMember:
+class PerMember(Struct, frozen=True, kw_only=True):
     """How the rows that each member holds for itself form one table (`gathering`).
 
     Attributes:
@@ -111,8 +112,7 @@ class PerMember:
     parent_key: Callable[[Row], str] = lambda row: ""
 
 
-@dataclass(frozen=True, slots=True)
-class SystemTable:
+class SystemTable(Struct, frozen=True):
     """A table of the `rethinkdb` database.
 
     Attributes:

@@ -4,7 +4,7 @@ It is deterministic and runs no storage engine, so a test can cover many cases.
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
+from copy import replace
 from itertools import count
 from pathlib import Path
 from typing import Any

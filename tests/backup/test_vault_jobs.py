@@ -2,7 +2,7 @@
 
 import random
 from concurrent.futures import ThreadPoolExecutor, wait
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import msgspec

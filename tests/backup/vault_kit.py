@@ -1,7 +1,7 @@
 """In-memory vaults with hand-built base backups and segments, which pass every check until a test corrupts them."""
 
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 from fsspec.implementations.memory import MemoryFileSystem

@@ -1,7 +1,8 @@
 """A Raft group driven by a transcript, which triggers every message, disk write and tick."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 from typing import NoReturn
 
 from rewinddb.consensus.core import RaftConfig, RaftCore, Ready

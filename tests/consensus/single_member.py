@@ -1,7 +1,7 @@
 """A single Raft member whose peers are simulated by the test, with a disk that syncs instantly."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from copy import replace
 
 from rewinddb.consensus.core import RaftConfig, RaftCore
 from rewinddb.consensus.messages import (

@@ -1,6 +1,6 @@
 """Followers and candidates: replies, forwarding and elections."""
 
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

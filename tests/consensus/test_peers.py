@@ -1,7 +1,7 @@
 """Peer links over an in-memory network: delivery, refusals, and slow or silent peers."""
 
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace

@@ -11,7 +11,8 @@ import queue
 import tarfile
 import threading
 from collections import deque
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from io import BytesIO
 from itertools import count
 from types import SimpleNamespace

@@ -8,7 +8,7 @@ Only the transport is faked. Each query is evaluated and recorded, and a test ca
 
 import threading
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import orjson

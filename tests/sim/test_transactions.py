@@ -1,6 +1,6 @@
 """Atomic queries are strictly serializable under faults. `python -m tests.sim --atomic --seeds N` runs more."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -7,11 +7,10 @@ read if there is no valid summary or if the row may be erased.
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import starmap
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from msgspec import msgpack
+from msgspec import Struct, msgpack
 
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import MALFORMED, KeyFilter, tag_hash
@@ -42,8 +41,7 @@ class _Run(NamedTuple):
     file: Sequence[QuerySummary]
 
 
-@dataclass(frozen=True, kw_only=True)
-class SummaryReader:
+class SummaryReader(Struct, frozen=True, kw_only=True):
     """Yields the entries that are needed, and passes the records between them to `on_records`.
 
     All comes in log order, except that an entry of system documents may precede earlier records of other shapes.

@@ -15,6 +15,8 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
+
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
@@ -49,16 +51,14 @@ STEP_ROWS: Final = 256  # merged rows per write, unless they are large
 IndexFunctions = Callable[[Table, Index], IndexFunction]
 
 
-@dataclass(frozen=True, slots=True)
-class TableSubset:
+class TableSubset(Struct, frozen=True):
     """A subset of the tables at a surveyed target."""
 
     survey: TargetScan
     tables: Sequence[Table]
 
 
-@dataclass(frozen=True, slots=True)
-class RebuildResult:
+class RebuildResult(Struct, frozen=True):
     """The result of a rebuild. `counts` maps the ID of each requested table to its row count."""
 
     log_index: int

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.threads import deferToThread
 
@@ -46,8 +47,7 @@ START_ATTEMPTS: Final = 3  # how many times a starting server asks for its first
 RECOVERY_S: Final = 15.0  # after space was freed, the log and the storage engine may need this long to write again
 
 
-@dataclass(frozen=True, slots=True)
-class CheckpointLimits:
+class CheckpointLimits(Struct, frozen=True):
     """`disk_percent` is the checkpoints' share of the disk (0 disables them), `keep_ms` how far back they reach.
 
     A branch has one checkpoint, at which its history starts. More would retain files that count against the disk limit
@@ -59,8 +59,7 @@ class CheckpointLimits:
     is_branch: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class CheckpointClocks:
+class CheckpointClocks(Struct, frozen=True):
     """The clocks that the manager reads.
 
     Attributes:

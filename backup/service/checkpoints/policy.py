@@ -10,9 +10,10 @@ disk, and goes only when the disk has no room for it.
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
 from itertools import accumulate
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.window_start import Reason
@@ -38,8 +39,7 @@ class ReplayPosition(NamedTuple):
         return REPLAY_ENTRY_S * (other.entries - self.entries) + REPLAY_BYTE_S * (other.size - self.size)
 
 
-@dataclass(frozen=True, slots=True)
-class PositionedCheckpoint:
+class PositionedCheckpoint(Struct, frozen=True):
     checkpoint: Checkpoint
     position: ReplayPosition
 

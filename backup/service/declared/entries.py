@@ -3,9 +3,10 @@
 import json
 import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
 from rewinddb.backup.service.documents import (
@@ -29,8 +30,7 @@ KEY_FIELDS: Final = ("key_file", "passphrase_file")
 SWITCHES: Final = ("pause", "enabled")  # commands turn these, so they are compared only if the file sets them
 
 
-@dataclass(frozen=True)
-class Entry[DeclaredT: (VaultDocument, ScheduleDocument)]:
+class Entry[DeclaredT: (VaultDocument, ScheduleDocument)](Struct, frozen=True):
     """A declared row of the system table `table`: as it was written, and as it would be stored."""
 
     table: str

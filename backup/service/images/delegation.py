@@ -4,9 +4,10 @@ Followers are preferred, since all writes need the leader. If a member fails, th
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
+
+from msgspec import Struct
 
 from rewinddb.backup.service.images.image_servers import RemoteImageServer
 from rewinddb.backup.service.images.messages import ImageRequest, decode_progress, encode_request
@@ -49,8 +50,7 @@ class Delegation:
             server.on_progress(report)
 
 
-@dataclass(frozen=True, slots=True)
-class ImageCandidate:
+class ImageCandidate(Struct, frozen=True):
     """Another member, as the leader sees it.
 
     Attributes:

@@ -13,6 +13,8 @@ from hashlib import blake2b
 from itertools import pairwise
 from typing import Final
 
+from msgspec import Struct
+
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, ImageManifest, SliceName, merged_name
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.model.errors import UnfitArchive
@@ -21,8 +23,7 @@ ID_BYTES: Final = 4
 ReadSegment = Callable[[SliceName], ArchivedSegment]
 
 
-@dataclass(frozen=True, slots=True)
-class LogHistory:
+class LogHistory(Struct, frozen=True):
     """One branch of a forked log. `after_index` is the last common entry, `forked_ms` the time of the next."""
 
     history: str

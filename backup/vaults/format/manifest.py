@@ -239,8 +239,7 @@ class ImageManifest(BaseState):
         return sum(block.stored_bytes for block in self.blocks) + self.index_bytes
 
 
-@dataclass(frozen=True, slots=True)
-class CaptureRequest:
+class CaptureRequest(msgspec.Struct, frozen=True):
     """Parameters of a base backup.
 
     Attributes:
@@ -331,8 +330,7 @@ def merged_name(segments: Sequence[SliceName]) -> SliceName:
     return SliceName(segments[0].first_index, segments[-1].last_index, *times)
 
 
-@dataclass(frozen=True, slots=True)
-class ArchivedSegment:
+class ArchivedSegment(msgspec.Struct, frozen=True):
     """An archived segment: consecutive log entries."""
 
     cluster_id: str

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import Any, Final
 
+from msgspec import Struct
+
 from rewinddb.backup.vaults.format.manifest import LOG_START, BaseState, SliceName
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.model.errors import RewindError
@@ -43,8 +45,7 @@ class LogEndsEarly(RewindError):
     is_of_source = True
 
 
-@dataclass(frozen=True, slots=True)
-class StopPoint:
+class StopPoint(Struct, frozen=True):
     """A resolved recovery target. Exactly one field is set."""
 
     index: int | None = None
@@ -58,8 +59,7 @@ class StopPoint:
         return self.time_ms is None or time_ms <= self.time_ms
 
 
-@dataclass(frozen=True, slots=True)
-class ReplayStep:
+class ReplayStep(Struct, frozen=True):
     """A step that applies the entries `first_index` to `last_index` of a segment."""
 
     segment: SliceName
@@ -100,8 +100,7 @@ class ReplayPlan:
         return lines
 
 
-@dataclass(frozen=True, slots=True)
-class IdleMark:
+class IdleMark(Struct, frozen=True):
     """A heartbeat of an idle log: at `time_ms`, the last entry was `index`."""
 
     index: int

@@ -58,8 +58,7 @@ class NeverDropped(RewindError):
     is_of_source = True
 
 
-@dataclass(frozen=True, slots=True)
-class RecoveryTarget:
+class RecoveryTarget(Struct, frozen=True):
     """A parsed recovery target. Exactly one kind of target is set; `text` is for display."""
 
     text: str
@@ -277,8 +276,7 @@ class DroppedTable:
     may_follow_others: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class DropEntry:
+class DropEntry(Struct, frozen=True):
     """A log entry that dropped tables or databases.
 
     `written` holds the affected databases that were modified since their previous drop.

@@ -8,7 +8,8 @@ results are defensible, and only the safety properties are checked: no later wri
 """
 
 from collections import Counter
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from itertools import groupby
 
 from integration.backup.stateful.operations import ARRAY, FIELDS, TAGS, new_row

@@ -6,7 +6,8 @@ suite calls in its `ot` texts (err, bag, partial, ...) are at the end, in NAMES.
 
 import builtins
 import re
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 
 from rethinkdb import errors
 

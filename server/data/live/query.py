@@ -1,9 +1,10 @@
 """The state of one live query, which all subscribers of one user share, and the accounting of its memory."""
 
 from collections import Counter
-from dataclasses import dataclass
 from math import inf
 from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.reql.context.env import Env
@@ -19,8 +20,7 @@ QueryKey = tuple[str, bytes, bytes]
 """The user, `LiveRead.source`, and the parameters as JSON."""
 
 
-@dataclass(frozen=True, slots=True)
-class LiveLimits:
+class LiveLimits(Struct, frozen=True):
     """The rows that a run may read, the size of a result, and the memory of all live queries."""
 
     rows: int

@@ -2,7 +2,7 @@
 # ruff: noqa: F811
 
 import shutil
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

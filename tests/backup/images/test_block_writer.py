@@ -2,7 +2,7 @@
 
 import random
 import threading
-from dataclasses import replace
+from copy import replace
 from itertools import count, pairwise
 from multiprocessing import active_children
 from threading import Event

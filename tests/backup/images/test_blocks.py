@@ -1,7 +1,7 @@
 """Blocks are read in order with bounded prefetching, and are checked against the manifest."""
 
 import threading
-from dataclasses import replace
+from copy import replace
 
 import pytest
 import zstandard

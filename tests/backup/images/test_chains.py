@@ -2,7 +2,7 @@
 
 import random
 from contextlib import closing, suppress
-from dataclasses import replace
+from copy import replace
 from itertools import count
 
 import pytest

@@ -2,7 +2,7 @@
 
 import random
 import threading
-from dataclasses import replace
+from copy import replace
 from multiprocessing import active_children
 from pathlib import Path
 

@@ -1,7 +1,7 @@
 """The layers of a table read as the dictionary that results from applying them in order."""
 
 import random
-from dataclasses import replace
+from copy import replace
 from itertools import pairwise
 
 import pytest

@@ -1,6 +1,6 @@
 """`bootstrap` takes from the declared vault what it does not name itself."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,7 +1,7 @@
 """Each vault has its own location outside the data directory, however the URL is spelled."""
 
 import shutil
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from rethinkdb import r

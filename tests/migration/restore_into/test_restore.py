@@ -2,7 +2,7 @@
 
 import re
 import threading
-from dataclasses import replace
+from copy import replace
 from functools import partial
 
 import pytest

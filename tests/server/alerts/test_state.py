@@ -1,6 +1,6 @@
 """When alerts fire and resolve, and which notifications a target still needs."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """Member documents, and the reconciliation of the Raft configuration with them."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from hypothesis import given

@@ -1,6 +1,6 @@
 """Queries on the system tables `members` and `invitations`."""
 
-from dataclasses import replace
+from copy import replace
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,7 @@
 """The files of dropped tables and indexes are deleted without further writes."""
 
 import random
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from twisted.internet.defer import execute

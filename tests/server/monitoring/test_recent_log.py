@@ -3,7 +3,7 @@
 import io
 import logging
 from collections.abc import Iterator
-from dataclasses import replace
+from copy import replace
 from uuid import UUID
 
 import msgspec

@@ -4,7 +4,7 @@ Each reads system tables in its own way, and fails if a field is missing or has 
 """
 
 import re
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

@@ -1,7 +1,7 @@
 """Behaviour common to all system tables: lookup, reads, writes and changefeeds."""
 
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from itertools import pairwise
 from typing import Any
 

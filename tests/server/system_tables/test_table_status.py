@@ -1,7 +1,7 @@
 """RethinkDB's system tables on a cluster of three, with one unreachable member and one learner."""
 
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

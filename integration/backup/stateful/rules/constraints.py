@@ -1,7 +1,7 @@
 """A table with a unique index, a schema and expiry, under writes, undos, restores, branches, vaults and erasures."""
 
 import json
-from dataclasses import replace
+from copy import replace
 from itertools import combinations
 from typing import NamedTuple
 

@@ -3,7 +3,7 @@
 It also applies to the programs that a test starts. `DEPLOYED_LOGINS` names a directory with a file for each such port.
 """
 
-import dataclasses
+import copy
 import functools
 import json
 import os
@@ -60,7 +60,7 @@ def _supply_certificate_to_probe(directory):
     def with_certificate(params):
         if not params.tls_cert and (file := Path(directory, str(params.port))).exists():
             certificate = json.loads(file.read_text())["ssl"]["ca_certs"]
-            params = dataclasses.replace(params, host=_certified(params.host), tls_cert=certificate)
+            params = copy.replace(params, host=_certified(params.host), tls_cert=certificate)
         return plain(params)
 
     client.ConnectionParams._may_be_driver_port = with_certificate

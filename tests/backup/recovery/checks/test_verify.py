@@ -4,7 +4,7 @@
 import errno
 import hashlib
 import random
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

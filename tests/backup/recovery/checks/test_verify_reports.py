@@ -1,6 +1,6 @@
 """The reports of verifications, drills and synthetic backups of a small vault."""
 
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from typing import Any
 

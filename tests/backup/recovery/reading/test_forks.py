@@ -1,6 +1,6 @@
 """A successor's history continues those of its predecessors, and its erasures reach them."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

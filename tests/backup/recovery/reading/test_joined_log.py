@@ -3,7 +3,7 @@
 import random
 from collections.abc import Iterable
 from contextlib import nullcontext
-from dataclasses import replace
+from copy import replace
 from itertools import pairwise
 from pathlib import Path
 

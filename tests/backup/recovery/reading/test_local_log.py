@@ -1,6 +1,6 @@
 """The local WAL and checkpoints as a recovery source."""
 
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,7 @@
 """Reading a plan's entries from a vault: in order, once each, and up to the target."""
 
 import struct
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

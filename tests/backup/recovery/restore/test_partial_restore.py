@@ -1,7 +1,7 @@
 """Restores from partial backups."""
 
 import random
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

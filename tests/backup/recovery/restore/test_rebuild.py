@@ -1,7 +1,7 @@
 """Rebuilding selected tables at a recovery target."""
 
 import random
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

@@ -6,7 +6,7 @@ Each must fail with a RewindError, in bounded time and memory, and leave nothing
 import random
 import struct
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from shutil import rmtree
 from typing import Any

@@ -1,7 +1,7 @@
 """Which segments are merged: few remain, and each byte is written only a few times, at any rate of writes."""
 
 import random
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -5,7 +5,7 @@ import json
 import shutil
 import threading
 from contextlib import suppress
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem

@@ -1,7 +1,7 @@
 """Separating the histories in a vault that a server and its copy both wrote to."""
 
 import random
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem

@@ -3,7 +3,7 @@
 import random
 import shutil
 from contextlib import nullcontext
-from dataclasses import replace
+from copy import replace
 
 import orjson
 import pytest

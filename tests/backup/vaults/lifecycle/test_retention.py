@@ -1,7 +1,7 @@
 """Which base backups and segments a retention policy keeps, and which entries are missing beyond that."""
 
 import random
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,7 @@
 """Resolving a time to a log entry when the clock has jumped."""
 
-from dataclasses import asdict, replace
+from copy import replace
+from dataclasses import asdict
 
 import pytest
 from hypothesis import given

@@ -1,7 +1,7 @@
 """Parsing recovery targets, and finding drops in the log."""
 
 import re
-from dataclasses import replace
+from copy import replace
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest

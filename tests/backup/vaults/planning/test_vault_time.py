@@ -1,6 +1,6 @@
 """A wrong clock must not make retention delete anything early."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 
