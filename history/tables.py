@@ -19,7 +19,7 @@ changes. It shows no row values, not even keys. `history` and `differences` are 
 import dataclasses
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypedDict
+from typing import Any, Final
 
 from msgspec import UNSET, Struct
 from twisted.internet.defer import ensureDeferred
@@ -28,16 +28,17 @@ from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.history import table_successors
+from rewinddb.history.computed_tables import Compute, OnProgress, with_progress
 from rewinddb.history.queries import write_search
 from rewinddb.history.queries.activity import MAX_STEPS, FindActivity
 from rewinddb.history.queries.diff import DiffPage
-from rewinddb.history.queries.past_access import PastAccessDenied, Viewer
+from rewinddb.history.queries.past_access import Viewer
 from rewinddb.history.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.history.restore.request import time_to_text
 from rewinddb.history.reversals import undrop_command
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import Row, replace, to_datum
-from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, RewindError
+from rewinddb.model.documents import replace
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.log.catalog_changes import DATABASE, DROPPED, TABLE
 from rewinddb.model.log.origin import EXPIRY_USER, SERVER_USER
 from rewinddb.model.selection import TableName, parse_name
@@ -47,9 +48,6 @@ from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.syntax.driver_syntax import JAVASCRIPT, PYTHON
 from rewinddb.server.jobs.documents import EVENT_LOG
-from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.messages import Progress
-from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
 
 MAX_KEYS: Final = 1000  # keys listed per table; the counts include all
@@ -69,8 +67,6 @@ WRITES_USAGE: Final = (
 
 _PREVIEW: Final = re.compile(r"planned|preview")
 
-OnProgress = Callable[[Progress], None]
-
 
 class ActivityRevision(Struct, frozen=True):
     """The row `revision` of `activity`, with the end of the log and the server's time."""
@@ -80,14 +76,8 @@ class ActivityRevision(Struct, frozen=True):
     time: str
 
 
-class SearchProgress(TypedDict):
-    """The row ["progress", key] of a table that reads the log. `percent` is None unless that search is running."""
-
-    percent: float | None
-
-
-def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable[[int], int]) -> list[SystemTable]:
-    """`news` is `WriteNews.latest_ms`."""
+def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable[[int], int]) -> dict[str, Compute]:
+    """Returns the function of each table by its name. `news` is `WriteNews.latest_ms`."""
 
     def history(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = replace(parse_history_key(key), viewer=_viewer(env))
@@ -134,13 +124,13 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable
             env.fibers.wait(ensureDeferred(tasks.compare_listing(key, listing)))
         return listing
 
-    return [
-        computed_table("vault_contents", vault_contents),
-        computed_table("history", with_progress(history), is_open=True),
-        computed_table("differences", with_progress(differences), is_open=True),
-        computed_table("activity", with_progress(activity)),
-        computed_table("writes", with_progress(writes), is_open=True),
-    ]
+    return {
+        "vault_contents": vault_contents,
+        "history": with_progress(history),
+        "differences": with_progress(differences),
+        "activity": with_progress(activity),
+        "writes": with_progress(writes),
+    }
 
 
 def _revision(catalog: Catalog, news_ms: int) -> str:
@@ -162,45 +152,6 @@ def _is_restricted(catalog: Catalog, writes_filter: write_search.WritesFilter) -
 def _viewer(env: Env) -> Viewer | None:
     """The present grants decide, even in a query that reads a view or the past."""
     return None if env.permissions is None else table_successors.viewer_of(env.world.data.catalog, env.user)
-
-
-def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable[[Env, Any], object]:
-    """Lets a user read the progress of their own running request, under the key ["progress", its key]."""
-    percents: dict[tuple[str, str], float] = {}
-
-    def row(env: Env, key: Any) -> object:
-        if (running := running_key(key)) is not None:
-            return SearchProgress(percent=percents.get((env.user, repr(running))))
-        request = env.user, repr(key)
-        try:
-            return compute(env, key, lambda progress: percents.update({request: progress.percent or 0}))
-        finally:
-            percents.pop(request, None)
-
-    return row
-
-
-def running_key(key: Any) -> list[Any] | None:
-    """Returns the key of the request whose progress `key` asks for, if it does."""
-    match key:
-        case ["progress", list(running)]:
-            return running
-    return None
-
-
-def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:
-    """Builds a table whose rows `compute` derives from their key. Only `admin` may read it, unless it `is_open`."""
-
-    def row(env: Env, key: Any, identifier_format: str) -> Row | None:
-        try:
-            result = compute(env, key)
-        except RewindError as error:
-            if isinstance(error, WorkerFailed) and error.kind == PastAccessDenied.__name__:
-                raise ReqlPermissionError(error.message) from error
-            raise ReqlOpFailedError(str(error)) from error
-        return None if result is None else {"id": key, **to_datum(result)}
-
-    return SystemTable(name, lambda env, identifier_format: (), row=row, admin_only=not is_open, is_open=is_open)
 
 
 # -- parsing keys; all raise ReqlError or BadSetting

@@ -1,6 +1,5 @@
 """An address on which a port listens."""
 
-
 from msgspec import Struct
 
 

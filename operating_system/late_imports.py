@@ -22,21 +22,28 @@ _STARTED_FROM: Final = _installation()
 class LateImport[T]:
     """`import_feature` has the import statements, so that the type checker and the check of layers see them.
 
+    It may also create the feature's objects, provided that this has no other effect.
+
     Args:
         in_thread: Calls a blocking function in a thread, which keeps the imports from delaying queries.
+
+    Attributes:
+        loaded: None until it has been loaded.
     """
 
     def __init__(self, feature: str, import_feature: Callable[[], T], in_thread: Callable[..., Awaitable[Any]]) -> None:
         self._feature = feature
         self._import_feature = import_feature
         self._in_thread = in_thread
-        self._loaded: T | None = None
+        self.loaded: T | None = None
 
     async def load(self) -> T:
         """Returns what `import_feature` returns. Raises RewindError, after which it can be called again."""
-        if self._loaded is None:
-            self._loaded = await self._in_thread(self._import)
-        return self._loaded
+        if self.loaded is None:
+            loaded = await self._in_thread(self._import)
+            if self.loaded is None:  # of two concurrent calls, both must get the same objects
+                self.loaded = loaded
+        return self.loaded
 
     def _import(self) -> T:
         try:

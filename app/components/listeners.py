@@ -2,20 +2,24 @@
 
 import socket
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from twisted.internet.threads import deferToThread
+
 from rewinddb.app.components.features import Features
 from rewinddb.app.inherited import Inherited
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.proxy.listener import DriverListener
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.live.registry import LiveQueries
 from rewinddb.server.host.tls import load_certificate
+from rewinddb.server.monitoring.user_permissions import permissions_of
 
 if TYPE_CHECKING:
     from rewinddb.proxy.web.http import HttpListener
+    from rewinddb.proxy.web.metrics_page import MetricsPage
 
 
 def driver_listener(
@@ -42,19 +46,30 @@ def http_listener(
     if not http.enabled:
         return None
     # Imported only here, because loading Twisted's web server takes a fifth of the startup time.
-    from rewinddb.backup.service.metrics import BackupCollector
     from rewinddb.branches.http_relay import connect_to_branch
-    from rewinddb.migration.replication.metrics import ReplicationCollector
     from rewinddb.proxy.web.http import HttpListener
-    from rewinddb.server.monitoring.server_metrics import LiveCollector, monitoring_pages
+    from rewinddb.proxy.web.pages import HttpContent
 
     tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
-    pages = monitoring_pages(
-        context, BackupCollector(features.backups), ReplicationCollector(features.replication), LiveCollector(live)
+    catalog, system_tables = context.machine.catalog, context.system_tables
+    pages = HttpContent(
+        name=system_tables.server_info.name,
+        metrics=LateImport("metrics", partial(_import_metrics, context, features, live), deferToThread),
+        environment=http.environment,
+        state=state,
+        connect_to_branch=partial(connect_to_branch, features.branches, context.reactor),
+        permissions=lambda user: permissions_of(catalog, system_tables.definitions(), user),
     )
-    connect = partial(connect_to_branch, features.branches, context.reactor)
-    pages = replace(pages, environment=http.environment, state=state, connect_to_branch=connect)
     path = "".join(f"/{part}" for part in http.path.split("/") if part)
     return HttpListener(
         context.clients, pages, context.reactor, http.addresses, http.port, tls=tls, hosts=http.hosts, path=path
     )
+
+
+def _import_metrics(context: ServerContext, features: Features, live: LiveQueries) -> MetricsPage:
+    from rewinddb.backup.service.metrics import BackupCollector
+    from rewinddb.migration.replication.metrics import ReplicationCollector
+    from rewinddb.server.monitoring.server_metrics import LiveCollector, metrics_page
+
+    collectors = BackupCollector(features.backups), ReplicationCollector(features.replication), LiveCollector(live)
+    return metrics_page(context, *collectors)

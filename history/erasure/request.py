@@ -14,6 +14,7 @@ from rewinddb.model.documents import Collection, Document
 from rewinddb.model.features import ERASURE
 from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.row_conditions import MovedRow, SimilarValue
+from rewinddb.model.text.formatting import plural
 from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
@@ -82,6 +83,13 @@ class ErasureJob(RepairJob, frozen=True, kw_only=True):
     moved_rows: int | UnsetType = UNSET
     uncovered: list[str] | UnsetType = UNSET
     similar: list[SimilarValue] | UnsetType = UNSET
+
+    @property
+    def subject(self) -> str:
+        """What it erases, in words that show no key."""
+        return (
+            f"the dropped rows of {self.table}" if self.dropped else f"{plural(self.key_count, 'key')} in {self.table}"
+        )
 
     def describe_failure(self, reason: str) -> str:
         if self.where and self.log_index is not None:  # it may take several entries

@@ -29,7 +29,7 @@ from rewinddb.history.erasure.past_tables import PastTables
 from rewinddb.history.erasure.purge_runner import PurgeRunner
 from rewinddb.history.erasure.related_tables import Coverage, Relation, TableGraph
 from rewinddb.history.erasure.report import Findings, joined_reports
-from rewinddb.history.erasure.request import ERASURES, ErasureJob, Remainder
+from rewinddb.history.erasure.request import ErasureJob, Remainder
 from rewinddb.history.erasure.selected_rows import NamedKeys, SelectedRows
 from rewinddb.history.erasure.vault_jobs import FindOtherClusters, OtherCluster
 from rewinddb.history.service import HistoryService
@@ -42,12 +42,12 @@ from rewinddb.model.phased_progress import PhasedProgress
 from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.succession import handover_of
-from rewinddb.model.text.formatting import format_size, plural
+from rewinddb.model.text.formatting import format_size
 from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.receipt_cleanup import forget_erased_results
-from rewinddb.server.jobs.documents import LogEvent, Timestamp
-from rewinddb.server.jobs.queue import SUCCESSFUL, Job
+from rewinddb.server.jobs.documents import Timestamp
+from rewinddb.server.jobs.queue import Job
 from rewinddb.storage.engine_activity import is_compacting
 from rewinddb.storage.wiping import COMPACTION_WAIT_S, DELETION_S
 
@@ -75,12 +75,16 @@ class ErasureRunner:
         server: ServerContext,
         backups: BackupService,
         history: HistoryService,
+        *,
         eraser: Eraser,
         member: MemberErasures,
+        delivery: ListDelivery,
+        purges: PurgeRunner,
+        selections: dict[str, RepairSelection],
     ) -> None:
-        self.selections: dict[str, RepairSelection] = {}
-        self.delivery = ListDelivery(backups)
-        self.purges = PurgeRunner(server, backups, eraser, member)
+        self._selections = selections
+        self._delivery = delivery
+        self._purges = purges
         self._server = server
         self._documents = server.documents
         self._backups = backups
@@ -91,7 +95,7 @@ class ErasureRunner:
         self._others: dict[str, list[OtherCluster]] = {}  # by vault ID, as the running job has found them
 
     async def run(self, job: Job[ErasureJob]) -> ErasureJob:
-        selection = self.selections.pop(job.id, None)
+        selection = self._selections.pop(job.id, None)
         if selection is None:
             raise RewindError(KEYS_LOST, "Run it again.")
         backups, history, row = self._backups, self._history, job.row
@@ -165,7 +169,7 @@ class ErasureRunner:
             return self._plan(job.row, keys if selected is None else selected.without_moved(keys), named, graph)
 
         job.row = job.row if selected is None else selected.describe(job.row)
-        query = WritingQuery(job.row.requested_by, job.row.requested_from, f"erase {_subject(job.row)}")
+        query = WritingQuery(job.row.requested_by, job.row.requested_from, f"erase {job.row.subject}")
         for keys in parts:
             log_index = await self._eraser.commit(past, partial(plan, keys), query, job)
         if selected is not None:
@@ -383,7 +387,7 @@ class ErasureRunner:
     async def _check(self, job: Job[ErasureJob], log_index: int, unread: Sequence[str]) -> None:
         problems = []
         for vault in self._documents.all(VAULTS).values():
-            if error := await job.wait_for(self.delivery.deliver(vault), keeps_running=True):
+            if error := await job.wait_for(self._delivery.deliver(vault), keeps_running=True):
                 problems.append(f"Vault {vault.name} gets the erasure list when it is available again: {error}")
         await self._wait_for_members(job, log_index, lambda state: state.erased_index, problems)
         if problems or unread:
@@ -396,9 +400,9 @@ class ErasureRunner:
         progress = PhasedProgress(lambda _, done, total: job.progress(100 * done / total, job.row.rows, 0), weights)
         server = self._server
         await server.fibers.run_task(partial(forget_erased_results, server.replica, server.machine, server.fibers))
-        await self.purges.purge_vaults(job, emptied, lambda percent: progress("backup", percent, 100))
+        await self._purges.purge_vaults(job, emptied, lambda percent: progress("backup", percent, 100))
         job.check_cancelled()
-        await self.purges.request_of_members(log_index)
+        await self._purges.request_of_members(log_index)
         problems: list[str] = []
         on_percent = partial(progress, "members", total=100)
         await self._wait_for_members(job, log_index, lambda state: state.purged_index, problems, on_percent)
@@ -449,13 +453,6 @@ class ErasureRunner:
             if (status := self._server.cluster.status_of(member_id)) and status.storage:
                 yield name, status.storage
 
-    def forget_selections(self) -> None:
-        """Drops the selections of jobs that were cancelled before they started, or that another leader has ended."""
-        jobs = self._documents.all(ERASURES) if self.selections else {}
-        if not self._server.replica.catalog_lock.is_locked:  # otherwise a job may be on its way into the catalog
-            for job_id in [job_id for job_id in self.selections if job_id not in jobs or jobs[job_id].finished]:
-                del self.selections[job_id]
-
 
 def _shortage(server: str, state: MemberState, own_bytes: int) -> str:
     """Describes a member's lack of disk space for a purge, or returns ""."""
@@ -467,17 +464,3 @@ def _shortage(server: str, state: MemberState, own_bytes: int) -> str:
         f"Rewriting the storage files of server {server}{branches} takes about {format_size(needed)} of disk space, "
         f"but it can spare only {format_size(state.spare_bytes)}."
     )
-
-
-def _subject(job: ErasureJob) -> str:
-    return f"the dropped rows of {job.table}" if job.dropped else f"{plural(job.key_count, 'key')} in {job.table}"
-
-
-def describe_erasure(job: ErasureJob) -> LogEvent:
-    """Describes a finished erasure for `backup_log`."""
-    failure = "preview failed" if job.dry_run else "failed"
-    outcome = failure if job.state != SUCCESSFUL else "planned" if job.dry_run else "successful"
-    reason = "" if job.error is None else f": {job.error}"
-    fields = {name: getattr(job, name) for name in ("name", "rows", "log_index", "purge", "seconds", "error")}
-    message = f"erasure {outcome}: {_subject(job)}, by {job.requested_by}{reason}"
-    return LogEvent(f"erasure {outcome}", message, {**fields, "erasure": job.id})

@@ -32,13 +32,8 @@ from rewinddb.history.queries.catalog_leftovers import CatalogLeftovers, Leftove
 from rewinddb.history.queries.past_access import PastAccess
 from rewinddb.history.queries.selected_writes import SelectedWrites
 from rewinddb.history.queries.table_replacements import TableReplacements
-from rewinddb.history.queries.unselected_writes import (
-    Boundary,
-    CountOlderWrites,
-    ShapeFilter,
-    UnselectedSearch,
-    UnselectedWrites,
-)
+from rewinddb.history.queries.undo_reports import UndoneQuery, UnselectedWrites
+from rewinddb.history.queries.unselected_writes import Boundary, CountOlderWrites, ShapeFilter, UnselectedSearch
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
@@ -128,20 +123,6 @@ class WrittenTable(Struct, frozen=True):
     name: TableName
     primary_key: str
     first_index: int = 0
-
-
-class UndoneQuery(Struct, frozen=True):
-    """A `TargetTotals` as the field `taken_back` of an undo shows it. Several `addresses` leave `address` empty."""
-
-    query: str
-    time: str
-    until: str
-    user: str
-    address: str
-    text: str
-    queries: int
-    rows: int
-    addresses: int | UnsetType = UNSET
 
 
 class SoleWrites(Struct, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_eff
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
+from rewinddb.history.queries.undo_reports import UnselectedWrites
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import RewindError
 from rewinddb.model.log.clock_steps import SkewedRange, corrected_ms
@@ -35,23 +36,6 @@ if TYPE_CHECKING:
 logger = logging.getLogger("rewinddb.backup")
 
 MAX_TEXTS: Final = 50  # with more shapes, entries are preselected by the names of their users
-
-
-class UnselectedWrites(Struct, frozen=True, kw_only=True):
-    """The row writes on one side of a selection, from `time` to `until`.
-
-    If some of the history could not be read, the count is complete only as far as the time `searched_to`.
-    """
-
-    rows: int
-    time: str | None = None
-    until: str | None = None
-    searched_to: str | None = None
-
-    def followed_by(self, later: UnselectedWrites) -> UnselectedWrites:
-        """Adds the result of a search that began where this one ended."""
-        time, until = self.time or later.time, later.until or self.until
-        return UnselectedWrites(rows=self.rows + later.rows, time=time, until=until, searched_to=self.searched_to)
 
 
 @dataclass(frozen=True, slots=True)

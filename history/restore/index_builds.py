@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 
 from twisted.internet.defer import ensureDeferred
 
-from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
@@ -23,6 +22,7 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.sindex_bulk import BulkIndexBuild, IndexFiles
 
 if TYPE_CHECKING:
+    from rewinddb.backup.recovery.restore.entry_staging import StagedTable
     from rewinddb.backup.recovery.restore.index_jobs import WriteIndexFiles
 
 log = logging.getLogger("rewinddb.backup")

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import UNSET, structs
-from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.restore_plan import MAX_REPLANS
@@ -40,6 +39,7 @@ from rewinddb.history.queries.restore_jobs import (
 )
 from rewinddb.history.restore import index_builds
 from rewinddb.history.restore.in_place import InPlace
+from rewinddb.history.restore.leftovers import CLEANUP_QUERY
 from rewinddb.history.restore.request import (
     RestoreJob,
     TablePreview,
@@ -64,23 +64,20 @@ from rewinddb.history.restore.writing import (
     put_documents,
     require_features,
 )
-from rewinddb.model.catalog import Catalog, Database, KeptTable
+from rewinddb.model.catalog import KeptTable
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
-from rewinddb.model.log.effect import Effect
 from rewinddb.model.log.origin import WritingQuery
 from rewinddb.model.pacing import paced
-from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.selection import parse_name
 from rewinddb.model.text.formatting import format_time
 from rewinddb.model.values.keys import primary_key_bytes
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.data import RowReader
-from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
+from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Event, Progress
-from rewinddb.server.jobs.queue import SUCCESSFUL, Job
-from rewinddb.server.system_tables.db_config import drop_effects
+from rewinddb.server.jobs.queue import Job
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.table_sizes import estimate_row_bytes
@@ -91,7 +88,6 @@ log = logging.getLogger("rewinddb.backup")
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
 INDEX_PERCENT: Final = 50  # and the indexes, if there are any
 NOTHING_STAGED: Final = EntriesStaged([], [])
-CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in the log
 
 
 class RestoreRunner:
@@ -107,7 +103,6 @@ class RestoreRunner:
         self._scratch: ScratchTables | None = None  # its tables
         self._staged = NOTHING_STAGED  # by its worker
         self._may_rewrite = False  # whether it may write only the rows that differ
-        self._has_cleaned_up = False
 
     async def restore(self, job: Job[RestoreJob]) -> RestoreJob:
         """Runs a restore and returns its final document."""
@@ -131,24 +126,16 @@ class RestoreRunner:
             if built.uuid in self._data.catalog.databases_by_uuid:  # an attempt has failed before it wrote
                 await self._ports.fibers.run_task(partial(built.drop, self._data, WritingQuery("", "", CLEANUP_QUERY)))
 
+    @property
+    def scratch_uuid(self) -> str | None:
+        """The database in which the restore in progress builds its tables."""
+        return None if self._scratch is None else self._scratch.uuid
+
     def staged_entries(self) -> list[StagedTable]:
         """The index entries that the restore in progress can reuse, under the IDs of its new tables."""
         if (tables := self._tables) is None:
             return []
         return [StagedTable(tables.new_id(one.table_id), one.changed_keys, one.indexes) for one in self._staged.tables]
-
-    def tick(self) -> None:
-        """Called once per second. A new leader drops the leftovers of unfinished restores."""
-        if not self._documents.is_leader():
-            self._has_cleaned_up = False
-            return
-        if self._has_cleaned_up:
-            return
-        self._has_cleaned_up = True
-        if self._leftovers(self._data.catalog):
-            self._ports.fibers.run_task(
-                lambda: self._data.change_catalog(self._cleanup_effects, WritingQuery("", "", CLEANUP_QUERY))
-            ).addErrback(self._on_cleanup_failed)
 
     # -- one restore
 
@@ -400,21 +387,6 @@ class RestoreRunner:
 
     # -- crash cleanup
 
-    def _leftovers(self, catalog: Catalog) -> list[Database]:
-        mine = None if self._scratch is None else self._scratch.uuid
-        return [database for database in scratch_databases(catalog) if database.uuid != mine]
-
-    def _cleanup_effects(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
-        effects = []
-        for database in self._leftovers(catalog):
-            log.info("dropping %s, left by an unfinished restore", database.name)
-            effects += drop_effects(database)
-        return effects, None
-
-    def _on_cleanup_failed(self, failure: Failure) -> None:
-        self._has_cleaned_up = False
-        log.warning("cleanup of an unfinished restore failed: %s", failure.value)
-
 
 async def restore_sources(history: HistoryReader, row: RestoreJob) -> list[NamedSource]:
     """Returns the sources to try for a job, best first."""
@@ -534,18 +506,6 @@ def preview_documents(data: RowReader, target: TableToRestore, documents: Sequen
 def _preview(target: TableToRestore, rows: int, inserted: int, changed: int, deleted: int) -> TablePreview:
     table, source = str(target.name), str(target.source.name)
     return TablePreview(table=table, source=source, rows=rows, inserted=inserted, changed=changed, deleted=deleted)
-
-
-def describe_restore(job: RestoreJob) -> LogEvent:
-    """Describes a finished restore for `backup_log`."""
-    if job.state != SUCCESSFUL:
-        event, details = "restore preview failed" if job.dry_run else "restore failed", f": {job.error}"
-    elif job.dry_run:
-        event, details = "restore planned", ""
-    else:
-        event, details = "restore successful", f": {job.rows} rows in {job.seconds} s"
-    fields = {name: getattr(job, name) for name in ("name", "rows", "bytes", "log_index", "seconds", "error")}
-    return LogEvent(event, f"{event}: {job.name}{details}", {**fields, "restore": job.id})
 
 
 def _read_request(

@@ -13,8 +13,7 @@ from msgspec import UNSET, UnsetType
 
 from rewinddb.backup.service.documents import check_key_and_name
 from rewinddb.backup.vaults.planning.recovery_target import check_time_range, parse_recovery_target
-from rewinddb.history.queries.undo_targets import UndoneQuery
-from rewinddb.history.queries.unselected_writes import UnselectedWrites
+from rewinddb.history.queries.undo_reports import UndoneQuery, UnselectedWrites
 from rewinddb.history.restore.request import find_table
 from rewinddb.history.rules.undo_rules import EVERYTHING, WriteSelection
 from rewinddb.model.catalog import Catalog, Table

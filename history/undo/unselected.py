@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from rewinddb.backup.vaults.planning.recovery_target import parse_time_ms
+from rewinddb.history.queries.undo_reports import UnselectedWrites
 from rewinddb.history.queries.undo_targets import TargetsFound
-from rewinddb.history.queries.unselected_writes import UnselectedWrites
 from rewinddb.history.undo.writing import current_tables
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.text.formatting import format_time, plural

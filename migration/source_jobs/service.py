@@ -6,7 +6,7 @@ proved complete.
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 
@@ -14,8 +14,8 @@ from rewinddb.backup.recovery.restore.gap_report import format_gap
 from rewinddb.backup.service.replicated_source import Proofs, Resumption
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap
+from rewinddb.history.computed_tables import computed_table
 from rewinddb.history.restore.request import RestoreJob, target_text
-from rewinddb.history.tables import computed_table
 from rewinddb.history.undo.conflict_files import ConflictFile
 from rewinddb.history.undo.request import UndoJob
 from rewinddb.migration.replication.documents import PAST_GAPS, SYNC_STATES, replicas
@@ -24,16 +24,19 @@ from rewinddb.migration.replication.service import ReplicationService
 from rewinddb.migration.source_jobs.context import SourceContext
 from rewinddb.migration.source_jobs.hidden_tables import replication_advice, with_hidden_warning
 from rewinddb.migration.source_jobs.proving import Prover, selects
-from rewinddb.migration.source_jobs.restore import SourceRestore
-from rewinddb.migration.source_jobs.undo import SourceUndo
 from rewinddb.migration.source_jobs.worker import messages
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.users import HISTORY
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.historical_permissions import HistoricalTable, has_historical_permission
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.queue import Job, JobDocument, Work
+
+if TYPE_CHECKING:
+    from rewinddb.migration.source_jobs.restore import SourceRestore
+    from rewinddb.migration.source_jobs.undo import SourceUndo
 
 
 class SourceJobs:
@@ -51,6 +54,8 @@ class SourceJobs:
             prover=self._prover,
             applied_index=lambda: server.node.applied_index,
         )
+        self._restores = LateImport("restores at the source", _import_restore, backups.context.in_thread)
+        self._undos = LateImport("undo at the source", _import_undo, backups.context.in_thread)
         server.system_tables.add(computed_table(messages.REPLICA_STATES, self._replica_states, is_open=True))
         server.documents.queues.amend_success = self._amend_success
 
@@ -113,10 +118,14 @@ class SourceJobs:
                 raise RewindError(f"The last drop at {access.url} is unknown. {self._context.replication.failure}")
         await self._prover.settle(row.to, names, job.check_cancelled)
         await self._history.wait_until_readable(self._context.applied_index())
-        return await (locally(job) if access is None else SourceRestore(self._context, job, access).run(locally))
+        if access is None:
+            return await locally(job)
+        new_restore = await self._restores.load()
+        return await new_restore(self._context, job, access).run(locally)
 
     async def undo(self, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
-        await SourceUndo(self._context, job, conflicts).run()
+        new_undo = await self._undos.load()
+        await new_undo(self._context, job, conflicts).run()
 
     def proxied_tables(self) -> dict[int, str]:
         access = self._context.access()
@@ -171,3 +180,15 @@ def _may_read(env: Env, state: messages.ReplicaState) -> bool:
     database, table = state.verdict.table.split(".", 1)
     past = HistoricalTable(database=state.database_id, table=state.id, database_name=database, table_name=table)
     return all(has_historical_permission(env.rows.catalog, env.user, one, past) for one in ("read", HISTORY))
+
+
+def _import_restore() -> type[SourceRestore]:
+    from rewinddb.migration.source_jobs.restore import SourceRestore
+
+    return SourceRestore
+
+
+def _import_undo() -> type[SourceUndo]:
+    from rewinddb.migration.source_jobs.undo import SourceUndo
+
+    return SourceUndo

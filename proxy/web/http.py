@@ -33,7 +33,7 @@ from twisted.protocols import policies
 from twisted.python.failure import Failure
 from twisted.web import resource, server
 
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.clients import Clients
@@ -193,6 +193,15 @@ class Root(resource.Resource):
         confirming.addErrback(request.processingFailed)
         return server.NOT_DONE_YET
 
+    async def _metrics_body(self, request: Any, user: str) -> bytes:
+        try:
+            page = await self._pages.metrics.load()
+        except RewindError as error:
+            return error_response(request, HttpError(503, str(error)))
+        request.setHeader("content-type", METRICS_TYPE)
+        fibers = self._clients.fibers
+        return await fibers.run_task(partial(page.text, user, fibers.maybe_yield))
+
     def confirm_catalog(self) -> defer.Deferred[bool]:
         """Fires with whether the catalog is current. Every check of credentials waits for this."""
         logins = self._clients.logins
@@ -243,9 +252,7 @@ class Root(resource.Resource):
             request.setHeader("content-type", "application/json")
             return msgspec.json.encode(self._pages.permissions(user))
         if path == b"/metrics":
-            request.setHeader("content-type", METRICS_TYPE)
-            fibers = self._clients.fibers
-            text = fibers.run_task(lambda: self._pages.metrics_text(user, fibers.maybe_yield))
+            text = defer.ensureDeferred(self._metrics_body(request, user))
             text.addCallbacks(lambda body: finish_request(request, body), request.processingFailed)
             return server.NOT_DONE_YET
         page = self._files.get(path)

@@ -1,4 +1,4 @@
-"""Content served on the HTTP port: the console's static files and the metrics registry.
+"""Content served on the HTTP port: the console's static files and the metrics.
 
 The content security policy lets pages load and run only this server's files. They are built from `console/` into
 `proxy/console/`. Asset URLs contain a content hash, so browsers can cache them indefinitely.
@@ -6,32 +6,24 @@ The content security policy lets pages load and run only this server's files. Th
 
 import gzip
 import hashlib
-from collections.abc import Callable, Iterator, Mapping
-from copy import copy
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property
 from importlib import resources
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import orjson
-from prometheus_client import CollectorRegistry, Metric, generate_latest
-from prometheus_client.registry import Collector
-from prometheus_client.samples import Sample
 
-from rewinddb.model.pacing import MaybeYield, paced
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web.http_reql import ConnectToBranch
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
-from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import TERMS
 from rewinddb.reql.terms.help import HELP
 
-MayRead = Callable[[str, str, str], bool]
-"""(user, database, table) -> whether the user may read it."""
-
-# Metric label -> the system table whose read permission it requires.
-_TABLE_BY_LABEL: Final = {"vault": "vaults", "member": "members", "source": "sources"}
+if TYPE_CHECKING:
+    from rewinddb.proxy.web.metrics_page import MetricsPage
 
 _CONTENT_SECURITY_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
@@ -43,7 +35,6 @@ _CONTENT_TYPES: Final = {
     "css": "text/css; charset=utf-8",
     "svg": "image/svg+xml",
 }
-GAUGE_SAMPLES: Final = 128  # formatted in one step; a gauge may have a sample for each table
 SMALL_BYTES: Final = 16 << 10
 _CACHE_FOREVER: Final = "public, max-age=31536000, immutable"
 
@@ -54,53 +45,17 @@ class HttpContent:
 
     Attributes:
         name: The server's name.
-        registry: All metric collectors.
-        may_read: Decides which tables' metrics a user sees.
         environment: A user-defined label for the server's purpose.
         state: Returns the current readiness state.
         permissions: Returns a user's effective permissions by scope.
     """
 
     name: str
-    registry: CollectorRegistry
-    may_read: MayRead
+    metrics: LateImport[MetricsPage]
     environment: str = ""
     state: Callable[[], ServerState] = lambda: ServerState.READY
     connect_to_branch: ConnectToBranch = lambda name, address, on_close: None
     permissions: Callable[[str], Mapping[str, list[str]]] = lambda user: {}
-
-    def metrics_text(self, user: str, maybe_yield: MaybeYield) -> bytes:
-        """Formats the metrics visible to a user. Those of a table, vault or member require read permission on it."""
-        parts = []
-        for metric in list(self.registry.collect()):
-            samples = [one for one in paced(metric.samples, maybe_yield) if self._is_visible(user, one.labels)]
-            if metric.samples and not samples:
-                continue
-            step = GAUGE_SAMPLES if metric.type == "gauge" else len(samples) + 1
-            for start in range(0, len(samples) or 1, step):
-                text = generate_latest(_MetricPart(metric, samples[start : start + step]))
-                parts.append(text.split(b"\n", 2)[2] if start else text)  # HELP and TYPE must not be repeated
-                maybe_yield()
-        return b"".join(parts)
-
-    def _is_visible(self, user: str, labels: dict[str, str]) -> bool:
-        if user == ADMIN:
-            return True
-        may_read = partial(self.may_read, user)
-        if "table" in labels:  # `stats` lists all tables
-            return may_read(labels.get("db", ""), labels["table"]) or may_read(SYSTEM_DB, "stats")
-        return all(may_read(SYSTEM_DB, table) for label, table in _TABLE_BY_LABEL.items() if label in labels)
-
-
-class _MetricPart(Collector):
-    """Some samples of a metric, in the form that `generate_latest` takes."""
-
-    def __init__(self, metric: Metric, samples: list[Sample]) -> None:
-        self._metric = copy(metric)
-        self._metric.samples = samples
-
-    def collect(self) -> Iterator[Metric]:
-        yield self._metric
 
 
 @dataclass(frozen=True)

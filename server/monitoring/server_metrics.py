@@ -17,7 +17,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.proxy.metrics import ClientsCollector
-from rewinddb.proxy.web.pages import HttpContent
+from rewinddb.proxy.web.metrics_page import MetricsPage
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
@@ -27,25 +27,19 @@ from rewinddb.server.cluster.progress import Cause
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import measure
 from rewinddb.server.data.live.registry import LiveQueries
-from rewinddb.server.monitoring.user_permissions import permissions_of
 from rewinddb.server.system_tables.table import system_table_uuid
 from rewinddb.wal.sync_timer import BUCKETS_S
 
 
-def monitoring_pages(context: ServerContext, *collectors: Collector) -> HttpContent:
-    """Returns the pages of the HTTP port. `collectors` add the metrics of other packages."""
+def metrics_page(context: ServerContext, *collectors: Collector) -> MetricsPage:
+    """Returns the metrics of the HTTP port. `collectors` add the metrics of other packages."""
     registry = CollectorRegistry()
     ProcessCollector(registry=registry)
     catalog = context.machine.catalog
     health = HealthCollector(context.cluster, lambda: context.issues.current(catalog), context.directory.path)
     for collector in (*collectors, health, ClientsCollector(context.clients), ServerCollector(context)):
         registry.register(collector)
-    return HttpContent(
-        context.system_tables.server_info.name,
-        registry,
-        partial(_may_read, catalog),
-        permissions=lambda user: permissions_of(catalog, context.system_tables.definitions(), user),
-    )
+    return MetricsPage(registry, partial(_may_read, catalog))
 
 
 def _may_read(catalog: Catalog, user: str, database: str, table: str) -> bool:

@@ -6,6 +6,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.history import tables as history_tables
+from rewinddb.history.computed_tables import with_progress
 from rewinddb.history.queries.activity import FindActivity
 from rewinddb.history.queries.diff import DiffPage
 from rewinddb.history.queries.restore_jobs import DiffTargets, FindVersions
@@ -34,7 +35,7 @@ def test_user_sees_the_progress_of_their_own_running_request():
     def percent(user, key):
         return row(SimpleNamespace(user=user), ["progress", key])["percent"]
 
-    @history_tables.with_progress
+    @with_progress
     def row(env, key, on_progress):
         on_progress(Progress("log", 0, 0, percent=40))
         return percent("anna", key), percent("bob", key), percent("anna", ["-1h", "latest"])

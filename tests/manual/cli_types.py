@@ -24,12 +24,12 @@ from rewinddb.backup.vault_requests import (
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.branches.diff.report import BranchDiff
 from rewinddb.branches.table import BranchRow
+from rewinddb.history.computed_tables import SearchProgress
 from rewinddb.history.erasure.request import ErasureJob
 from rewinddb.history.queries.diff import DiffReport
 from rewinddb.history.queries.restore_jobs import DocumentHistory
 from rewinddb.history.queries.write_search import WritesReport
 from rewinddb.history.restore.request import RestoreJob
-from rewinddb.history.tables import SearchProgress
 from rewinddb.history.time_travel.cache import RecoveryTargetRow
 from rewinddb.history.undo.conflict_files import ConflictPage
 from rewinddb.history.undo.request import UndoJob

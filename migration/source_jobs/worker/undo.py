@@ -17,8 +17,7 @@ from rethinkdb.errors import ReqlError
 
 from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
-from rewinddb.history.queries.undo_targets import UndoneQuery
-from rewinddb.history.queries.unselected_writes import UnselectedWrites
+from rewinddb.history.queries.undo_reports import UndoneQuery, UnselectedWrites
 from rewinddb.history.rules.undo_rules import EVERYTHING, FieldConflict, UndoResult, undo_row
 from rewinddb.history.undo.omissions import with_omissions
 from rewinddb.history.undo.request import FieldSample, UndoJob

@@ -1,6 +1,7 @@
 """The backup service end to end: backups, restores, retention, schedules and monitoring."""
 
 import threading
+from types import SimpleNamespace
 
 import pytest
 from rethinkdb import r
@@ -15,7 +16,6 @@ from rewinddb.backup.vault_requests import ArchiveError, ArchiveReady, DeletionR
 from rewinddb.backup.vaults.format.manifest import ImageSummary
 from rewinddb.backup.vaults.planning.inventory import ListedImage, ListedLog, VaultListing
 from rewinddb.conf.settings import Backup
-from rewinddb.history.restore.writing import ScratchTables
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.log.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
@@ -353,7 +353,7 @@ def test_leader_drops_the_leftovers_of_a_crashed_restore(filled):
     world = world.again()
     assert [database.uuid for database in scratch_databases(world.machine.catalog)] == [leftover]
     world.apply((Kind.CREATE_DATABASE, running, f"{SCRATCH_NAME}2"))
-    world.history_service.restores._scratch = ScratchTables(running)
+    world.history_service.restores.loaded = SimpleNamespace(scratch_uuid=running)
     world.until(lambda: [database.uuid for database in scratch_databases(world.machine.catalog)] == [running])
     assert 900 not in world.machine.catalog.tables
     assert "t" in world.ask(r.table_list())
@@ -466,12 +466,13 @@ def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     seen, swept, send = [], threading.Event(), ThreadWorker.say
 
     def sweep_again(_):
-        running = world.history_service.restores._scratch
+        runner = world.history_service.restores.loaded
+        running = runner and runner.scratch_uuid
         under_way = [database.uuid for database in scratch_databases(world.machine.catalog)]
         if running is not None and under_way:
-            seen.append(under_way == [running.uuid])
-            world.history_service.restores._has_swept = False
-            world.history_service.restores.tick()
+            seen.append(under_way == [running])
+            world.history_service.leftovers._has_cleaned_up = False
+            world.history_service.tick()
             swept.set()
 
     def send_slowly(worker, message):

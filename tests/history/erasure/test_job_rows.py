@@ -3,7 +3,7 @@
 import pytest
 
 from rewinddb.history.erasure.job_rows import scrub_jobs
-from rewinddb.history.queries.undo_targets import UndoneQuery
+from rewinddb.history.queries.undo_reports import UndoneQuery
 from rewinddb.history.restore.request import RESTORES, RefusedRow, RestoreJob
 from rewinddb.history.undo.request import UNDOS, FieldSample, UndoJob, WrittenValue
 from rewinddb.model.catalog import Catalog

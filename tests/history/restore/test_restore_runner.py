@@ -18,9 +18,11 @@ from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, Stored
 from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.history.queries.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
+from rewinddb.history.restore.leftovers import RestoreLeftovers
 from rewinddb.history.restore.request import RestoreJob
-from rewinddb.history.restore.restore_runner import RestoreRunner, describe_restore
+from rewinddb.history.restore.restore_runner import RestoreRunner
 from rewinddb.history.restore.row_receiver import RestorePorts
+from rewinddb.history.service import describe_restore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
@@ -403,12 +405,13 @@ def test_backup_log_event(state, dry_run, message) -> None:
 def test_leftovers_are_dropped_once_after_regaining_leadership(
     server: Server,
 ) -> None:
-    server.runner.tick()
+    leftovers = RestoreLeftovers(server, server, lambda: server.leads, lambda: server.runner.scratch_uuid)
+    leftovers.tick()
     server.begin()
     server.send_tables()
     server.catalog.apply((int(Kind.CREATE_DATABASE), server.written.scratch.uuid, "restoring_1"))
     server.end()
     server.writing, server.tasks = Deferred(), 0
     for server.leads, sweeps in ((False, 0), (True, 1), (True, 1)):
-        server.runner.tick()
+        leftovers.tick()
         assert server.tasks == sweeps

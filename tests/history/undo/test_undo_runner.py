@@ -7,8 +7,9 @@ from rethinkdb import r
 
 from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.cli.undo_report import format_undo
-from rewinddb.history.queries.undo_targets import TargetsFound, UndoneQuery
-from rewinddb.history.queries.unselected_writes import Boundary, CountOlderWrites, ShapeFilter, UnselectedWrites
+from rewinddb.history.queries.undo_reports import UndoneQuery, UnselectedWrites
+from rewinddb.history.queries.undo_targets import TargetsFound
+from rewinddb.history.queries.unselected_writes import Boundary, CountOlderWrites, ShapeFilter
 from rewinddb.history.undo.undo_runner import MAX_VAULT_SEARCH_S
 from rewinddb.model.documents import to_datum
 from rewinddb.model.log.effect import PUT_ROW

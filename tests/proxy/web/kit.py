@@ -8,12 +8,15 @@ import pytest_twisted
 import requests
 from prometheus_client import CollectorRegistry, Gauge
 from twisted.internet import defer, threads
+from twisted.internet.defer import execute
 
 from rewinddb.model.listen_address import ListenAddress
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.proxy.clients import ClientLimits
 from rewinddb.proxy.metrics import ClientsCollector
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web.http import HttpListener
+from rewinddb.proxy.web.metrics_page import MetricsPage
 from rewinddb.proxy.web.pages import HttpContent
 
 in_thread = threads.deferToThread
@@ -35,7 +38,8 @@ def web(serving):
         rows.labels("a", "closed").set(2)
         server.state = ServerState.READY
         may_read = lambda user, database, table: table == "open"  # noqa: E731
-        pages = HttpContent("A <server>", registry, may_read, "staging", lambda: server.state)
+        metrics = LateImport("metrics", lambda: MetricsPage(registry, may_read), execute)
+        pages = HttpContent("A <server>", metrics, "staging", lambda: server.state)
         address = "0.0.0.0" if is_public else "127.0.0.1"
         port = HttpListener(
             server.clients, pages, reactor, [ListenAddress(address)], 0, hosts=["Db.Example"], path=path
