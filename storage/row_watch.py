@@ -13,6 +13,7 @@ from typing import Final
 
 from rewinddb.storage.layout import prefix_end
 
+MIN_ROWS: Final = 16  # fewer are not worth keeping
 MAX_WRITTEN_KEYS: Final = 10_000  # about 2 MB; with more of them, the watch ends
 
 
@@ -42,6 +43,8 @@ class RowWatch:
             self.close()
 
     def offer(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
+        if len(rows) < MIN_ROWS:
+            return
         prefix = self._prefix
         by_name: dict[bytes, bytes | None] = {prefix + key: text for key, text in rows}
         if self not in self._watches or min(by_name) < self._low:

@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from twisted.python.failure import Failure
@@ -41,8 +40,10 @@ class RestoreLeftovers:
             return
         self._has_cleaned_up = True
         if self._leftovers(self._data.catalog):
-            drop = partial(self._data.change_catalog, self._cleanup_effects, WritingQuery("", "", CLEANUP_QUERY))
-            self._fibers.run_task(drop).addErrback(self._on_cleanup_failed)
+            self._fibers.run_task(self._clean_up).addErrback(self._on_cleanup_failed)
+
+    def _clean_up(self) -> None:
+        self._data.change_catalog(self._cleanup_effects, WritingQuery("", "", CLEANUP_QUERY))
 
     def _leftovers(self, catalog: Catalog) -> list[Database]:
         return [database for database in scratch_databases(catalog) if database.uuid != self._running_uuid()]

@@ -13,7 +13,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.column_blocks import CachedTable
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.log.effect import Effect
-from rewinddb.model.log.origin import WritingQuery
+from rewinddb.model.log.origin import QueryId, WritingQuery
 from rewinddb.model.log.receipts import Receipt, RequestKey
 from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.row_reservations import RowReservations
@@ -97,7 +97,7 @@ class Claim(Protocol):
 
     digest: bytes
     known_erasures: frozenset[str]
-    query_id: str | None
+    query_id: QueryId | None
     receipt: Receipt | None
 
     def finish(self, receipt: Receipt) -> None:

@@ -88,7 +88,7 @@ def respond_with_receipt(
             error.format_message(env.pace)
             receipt = receipt_of(State.FAILED, [msgspec.msgpack.encode(encode_reql_error(error))])
             _log_receipt(env, claim, receipt, may_defer=False)
-            error.query_id = claim.query_id
+            error.query_id = None if claim.query_id is None else str(claim.query_id)
         raise
     finally:
         if isinstance(env.fibers, HeldWrite):

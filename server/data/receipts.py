@@ -73,7 +73,7 @@ class KeyClaim:
         self.digest = digest
         self.known_erasures = known_erasures
         self.expired_slot = expired_slot
-        self.query_id: str | None = None
+        self.query_id: QueryId | None = None
         self.receipt: Receipt | None = None
         self.is_over = False
         self.entries = 0
@@ -186,14 +186,14 @@ def receipt_changes(claims: Sequence[tuple[KeyClaim, int]], log_index: int) -> l
             receipt = Receipt(claim.digest, State.STARTED)
         if receipt is not None:
             if receipt.state in _NAME_THEIR_QUERY:
-                receipt = replace(receipt, query_id=claim.query_id or str(QueryId(log_index, position)))
+                receipt = replace(receipt, query_id=str(claim.query_id or QueryId(log_index, position)))
             changes.append((claim.slot, encode_receipt(receipt)))
     return changes
 
 
 def entry_proposed(claims: Sequence[tuple[KeyClaim, int]], log_index: int) -> None:
     for claim, position in claims:
-        claim.query_id = claim.query_id or str(QueryId(log_index, position))
+        claim.query_id = claim.query_id or QueryId(log_index, position)
 
 
 def entry_ended(claims: Sequence[tuple[KeyClaim, int]]) -> None:

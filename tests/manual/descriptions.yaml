@@ -87,7 +87,7 @@ issues:
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"
   cluster_not_promoted: "The cluster comes from a [recovery](disaster-recovery.md). If that was intended, run `rewinddb promote`"
-  cluster_has_rival: "Another cluster [competes for this one's vault](succession.md#rivals). Critical while both write, if a survivor lacks archived writes, or if the vault's URL does not lead to this cluster"
+  cluster_has_rival: "Another cluster [competes for this one's vault](succession.md#rivals). It is critical if both clusters are writing, if a surviving member lacks archived writes, or if the vault's URL does not lead to this cluster"
   cluster_role_unknown: "A vault has not answered since the server started, so the cluster [may have been replaced](succession.md#the-replaced-cluster). Repair or remove the vault"
   replication_ended: "This cluster does not [continue its predecessor's live replication](succession.md#live-replication). Run `rewinddb replicate`"
   cluster_not_current: "This cluster is read-only, because it was [demoted or replaced](succession.md#the-replaced-cluster)"
