@@ -1,10 +1,11 @@
 """Type terms: type_of, coerce_to, info, binary, minval and maxval (terms/type_manip.cc, datum_terms.cc)."""
 
 import re
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, NotRequired, TypedDict
 
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import ReqlError, ReqlPermissionError
 from rewinddb.model.pacing import paced
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
@@ -12,6 +13,7 @@ from rewinddb.model.table_definition import DEFAULT_SETTINGS, GapPeriod, TableDe
 from rewinddb.model.values import datum as d
 from rewinddb.model.values.pseudo_binary import binary_bytes, binary_size, make_binary
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import Permissions
 from rewinddb.reql.runtime.stored_values import Db, Grouped, Selection, SingleSelection, Table, TableSlice, Value
 from rewinddb.reql.runtime.values import Func, as_datum, as_string, check_array_size
 from rewinddb.reql.streams.row_sources import as_stream, is_sequence, to_list
@@ -263,7 +265,9 @@ def info(env: Env, value: Any) -> dict[str, Any]:
     """Describes a value, including its table and database."""
     out: dict[str, Any] = {"type": value_type_name(env, value)}
     if isinstance(value, Db):
-        out |= {"name": value.name, "id": value.uuid}
+        out |= _db_info(value)
+        if "at" in env.options and env.permissions is not None:
+            out["readable_tables"] = _readable_tables(env, env.permissions, value)
     elif isinstance(value, Table):
         out |= {**_table_info(env, value), **_definition_fields(env, value)}
     elif isinstance(value, TableSlice):
@@ -277,6 +281,21 @@ def info(env: Env, value: Any) -> dict[str, Any]:
             out["count"] = binary_size(value)
         out["value"] = d.pretty_text(value, env.pace)
     return out
+
+
+def _db_info(db: Db) -> dict[str, Any]:
+    return {"type": "DB", "name": db.name, "id": db.uuid}
+
+
+def _readable_tables(env: Env, permissions: Permissions, db: Db) -> list[str]:
+    """A past name does not tell which grants apply, since they follow a table through renames and restores."""
+    database = env.rows.catalog.databases_by_uuid.get(db.uuid)
+    names = []
+    for name, table in paced([] if database is None else sorted(database.tables.items()), env.pace):
+        with suppress(ReqlPermissionError):
+            permissions.require("read", db.uuid, table.uuid)
+            names.append(name)
+    return names
 
 
 class TableInfoRow(TypedDict):
@@ -296,7 +315,7 @@ def _table_info(env: Env, table: Table) -> TableInfoRow:
     row: TableInfoRow = {
         "name": table.name,
         "primary_key": table.source.primary_key,
-        "db": info(env, table.db),
+        "db": _db_info(table.db),
         "id": table.source.uuid,
         "indexes": [] if stored is None else sorted(stored.indexes),
         "doc_count_estimates": table.source.doc_counts(env),

@@ -155,6 +155,8 @@ def test_history_requires_current_read_permission(world: UserWorld, before: Any,
     assert world.ann_reads(at="then") is is_allowed
     assert world.ann_reads(T.get("old"), at="then") is is_allowed
     assert world.ann_reads(T.count(), at="then") is is_allowed
+    world.user = "ann"
+    assert world.run(DB.info()["readable_tables"], at="then") == (["t"] if is_allowed else [])
 
 
 def test_non_historical_access_uses_current_permissions(world: UserWorld) -> None:
