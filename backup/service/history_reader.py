@@ -240,7 +240,7 @@ class HistoryReader:
         if ahead_ms > MAX_AHEAD_MS:
             raise LogEndsEarly(
                 f"{format_time(max(times))} is in the future: the server's time is {format_time(now_ms)}.",
-                "Choose an earlier time. If the server's time is wrong, see the issue `clock_leap`.",
+                "Choose an earlier time. If the server's time is wrong, check its system clock and its issues.",
             )
         for time_ms in filter(None, times):
             self.check_time(time_ms)

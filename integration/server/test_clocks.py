@@ -137,7 +137,7 @@ def test_restart_during_jump(clock, tmp_path, server, conn):
 def test_time_shown_only_by_wrong_clock_is_rejected(clock, conn):
     say(conn, "now")
     clock.set(DAY_S)
-    with pytest.raises(errors.ReqlOpFailedError, match=r"in the future.*clock_leap"):
+    with pytest.raises(errors.ReqlOpFailedError, match=r"in the future.*check its system clock"):
         ROW.run(conn, at=r.iso8601((datetime.now(UTC) + timedelta(days=1)).isoformat()))
 
 
