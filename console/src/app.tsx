@@ -8,6 +8,7 @@ import { ZONE, plural } from './format';
 import { Dialog, Empty } from './components/controls';
 import { Icon, type IconName } from './components/icons';
 import { Isolated } from './components/isolated';
+import { lazy } from './components/lazy';
 import { Search } from './components/search';
 import { useRovingFocus } from './components/roving_focus';
 import { TimeBar } from './components/timebar';
@@ -15,24 +16,24 @@ import { Login } from './pages/login';
 import { resumeJobs } from './state/jobs';
 import { go, href, page, path } from './state/route';
 import { openBranch } from './state/branch';
-import { Unreachable, isReachable } from './reql/http';
+import { isReachable } from './reql/http';
 import { arePermissionsKnown, canOpen, permissionsError } from './state/permissions';
 import { issueCount } from './state/server';
 import { useQuery } from './state/query';
 import { logOut, session, loadSession } from './state/session';
 import { notifyError } from './state/toasts';
 
-const PAGES: Record<string, { title: string; load: () => Promise<{ default: ComponentType }> }> = {
-  overview: { title: 'Overview', load: () => import('./pages/overview') },
-  data: { title: 'Data', load: () => import('./pages/data') },
-  explore: { title: 'Explore', load: () => import('./pages/explore') },
-  queries: { title: 'Queries', load: () => import('./pages/queries') },
-  time: { title: 'Time', load: () => import('./pages/time') },
-  branches: { title: 'Branches', load: () => import('./pages/branches') },
-  backups: { title: 'Backups', load: () => import('./pages/backups') },
-  cluster: { title: 'Cluster', load: () => import('./pages/cluster') },
-  users: { title: 'Users', load: () => import('./pages/users') },
-  logs: { title: 'Logs', load: () => import('./pages/logs') },
+const PAGES: Record<string, { title: string; Page: ComponentType }> = {
+  overview: { title: 'Overview', Page: lazy(() => import('./pages/overview'), 'page') },
+  data: { title: 'Data', Page: lazy(() => import('./pages/data'), 'page') },
+  explore: { title: 'Explore', Page: lazy(() => import('./pages/explore'), 'page') },
+  queries: { title: 'Queries', Page: lazy(() => import('./pages/queries'), 'page') },
+  time: { title: 'Time', Page: lazy(() => import('./pages/time'), 'page') },
+  branches: { title: 'Branches', Page: lazy(() => import('./pages/branches'), 'page') },
+  backups: { title: 'Backups', Page: lazy(() => import('./pages/backups'), 'page') },
+  cluster: { title: 'Cluster', Page: lazy(() => import('./pages/cluster'), 'page') },
+  users: { title: 'Users', Page: lazy(() => import('./pages/users'), 'page') },
+  logs: { title: 'Logs', Page: lazy(() => import('./pages/logs'), 'page') },
 };
 
 /** A stable hue for a label. Red and amber are avoided, because they mean errors and the past. */
@@ -58,19 +59,6 @@ const Forbidden = ({ name }: { name: string }) => (
 );
 
 function CurrentPage({ name }: { name: string }) {
-  const [loaded, setLoaded] = useState<{ name: string; Page: ComponentType }>();
-  const [error, setError] = useState<Error>();
-  useEffect(() => {
-    setError(undefined);
-    let isCurrent = true; // a page that was left may finish loading after this one
-    PAGES[name]?.load().then(
-      ({ default: Page }) => isCurrent && setLoaded({ name, Page }),
-      failure => isCurrent && setError(failure),
-    );
-    return () => {
-      isCurrent = false;
-    };
-  }, [name]);
   const isUndo = name === 'time' && path.value.length > 1; // Explore links to it, also in a branch
   if (PAGES[name] === undefined || (openBranch !== null && !canOpen(name) && !isUndo))
     return (
@@ -80,24 +68,11 @@ function CurrentPage({ name }: { name: string }) {
       </div>
     );
   if (openBranch === null && !canOpen(name)) return <Forbidden name={name} />;
-  if (error)
-    return (
-      <div class="page">
-        <ErrorMessage
-          error={
-            new Error('This page could not be loaded: the server is not responding or was upgraded. Reload the page.')
-          }
-        />
-      </div>
-    );
-  return loaded?.name === name ? (
+  const { Page } = PAGES[name];
+  return (
     <Isolated key={name} name="This page" class="page">
-      <loaded.Page />
+      <Page />
     </Isolated>
-  ) : (
-    <div class="page" aria-busy="true">
-      {!isReachable.value && <ErrorMessage error={new Unreachable()} />}
-    </div>
   );
 }
 

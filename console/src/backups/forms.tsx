@@ -4,7 +4,6 @@ import { useState } from 'preact/hooks';
 import { ZONE } from '../format';
 import { Dialog } from '../components/controls';
 import { NAME, SelectField, TextField, useFields } from '../components/form';
-
 import { system } from '../reql/terms';
 import { type Action, WriteRejected } from '../state/actions';
 import { serverStatus } from '../state/server';

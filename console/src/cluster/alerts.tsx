@@ -9,6 +9,7 @@ import type { AlertTarget, TargetStatus } from '../reql/rows';
 import { type Term, system } from '../reql/terms';
 import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
+import { listOf } from '../state/selectors';
 import { fetchNow } from '../state/session';
 import { notify } from '../state/toasts';
 
@@ -59,7 +60,7 @@ function AddTarget({ taken, onClose }: { taken: string[]; onClose: () => void })
   const add: Action = async writer => {
     const more =
       kind === 'mail'
-        ? { to: to.split(/[\s,]+/).filter(Boolean), password_file: file, starttls }
+        ? { to: listOf(to), password_file: file, starttls }
         : kind === 'pagerduty'
           ? { routing_key: key, proxy }
           : { proxy };
@@ -94,6 +95,7 @@ function AddTarget({ taken, onClose }: { taken: string[]; onClose: () => void })
             label="To"
             hint="Separate addresses with commas."
             required
+            problem={to && !listOf(to).length ? 'Enter an address.' : undefined}
             placeholder="ops@example.com"
             {...bind('to')}
           />

@@ -5,8 +5,8 @@ import { Pill } from '../components/controls';
 import type { SuccessionRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
-import { isNotCurrent, issues } from '../state/server';
-import { fetchNow } from '../state/session';
+import { issues } from '../state/server';
+import { fetchNow, isFenced } from '../state/session';
 
 const ISSUES = ['cluster_not_current', 'cluster_has_rival']; // their descriptions have the commands to run
 const STATES: Record<SuccessionRow['state'], string> = {
@@ -26,7 +26,7 @@ export function Succession() {
         {row && <Pill tone={row.state === 'current' ? 'good' : 'bad'}>{row.state}</Pill>}
       </div>
       <ErrorMessage error={error} />
-      {row && !isNotCurrent.value && <p>{STATES[row.state]}</p>}
+      {row && !isFenced.value && <p>{STATES[row.state]}</p>}
       {open.map(issue => (
         <div class={issue.critical ? 'error' : 'note'} key={issue.id}>
           <Message text={issue.description} />

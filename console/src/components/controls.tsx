@@ -6,7 +6,7 @@ import { type Action, useAction } from '../state/actions';
 import { notify, notifyError } from '../state/toasts';
 import { useUnsaved } from '../state/unsaved';
 import { Icon } from './icons';
-import { checkForm } from './form';
+import { Form } from './form';
 import { ErrorMessage } from './message';
 import { Toasts, useModal } from './toasts';
 
@@ -98,9 +98,8 @@ export function Dialog({
   const onEdit = (event: Event): void => {
     if (!(event.target as HTMLElement).matches('select, [type=checkbox], [type=radio]')) setHasText(true);
   };
-  const act = async (event: Event): Promise<void> => {
-    event.preventDefault();
-    if (onAction === undefined || isBusy || !isReady || !checkForm(event.currentTarget as Element)) return;
+  const act = async (): Promise<void> => {
+    if (onAction === undefined || isBusy || !isReady) return;
     setError(undefined);
     if (await run(onAction)) onClose();
   };
@@ -112,7 +111,7 @@ export function Dialog({
       onKeyDown={escape}
       aria-label={title}
     >
-      <form data-form noValidate onSubmit={act} onInput={onEdit} onPaste={onEdit}>
+      <Form onValid={act} onInput={onEdit} onPaste={onEdit}>
         <h1>{title}</h1>
         {children}
         <ErrorMessage error={error} />
@@ -142,7 +141,7 @@ export function Dialog({
             )}
           </footer>
         )}
-      </form>
+      </Form>
       <Toasts within={element} />
     </dialog>
   );

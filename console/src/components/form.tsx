@@ -1,8 +1,8 @@
 // Forms and their fields. A field is empty, valid or invalid, as the browser's constraint validation judges it.
 //
-// Invariant: no action of a form runs while one of its fields is invalid. `Dialog` and `ActionButton` check that, and
+// Invariant: no action of a form runs while one of its fields is invalid. `Form` and `ActionButton` check that, and
 // `Field` says what is wrong. The browser knows what no script can see, such as a time that is half typed.
-import type { ComponentChildren, InputHTMLAttributes } from 'preact';
+import type { ComponentChildren, FormHTMLAttributes, InputHTMLAttributes } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Message } from './message';
 
@@ -20,6 +20,19 @@ export function checkForm(element: Element): boolean {
   invalid[0]?.focus();
   return invalid.length === 0;
 }
+
+/** Calls `onValid` when it is submitted with valid fields. */
+export const Form = ({ onValid, ...attributes }: FormHTMLAttributes<HTMLFormElement> & { onValid: () => void }) => (
+  <form
+    data-form
+    noValidate
+    onSubmit={event => {
+      event.preventDefault();
+      if (checkForm(event.currentTarget)) onValid();
+    }}
+    {...attributes}
+  />
+);
 
 /** Makes a form of the element that gets `props`, for a page that has to hide what its fields select. */
 export function useForm() {

@@ -261,7 +261,8 @@ export function Grid({ label, rows, primaryKey = 'id', onOpen, onEnd, editing, s
       {omitted.length > 0 && (
         <p class="muted omitted" role="note">
           No column for {plural(omitted.length, 'more field')}: {formatLine(omitted.slice(0, NAMED_FIELDS).join(', '))}
-          {omitted.length > NAMED_FIELDS && ' …'}
+          {omitted.length > NAMED_FIELDS ? ' …' : '.'}
+          {onOpen && ' Click a row to see all of its fields.'}
         </p>
       )}
       {editing && <EditButton grid={container} onEdit={edit} />}

@@ -56,7 +56,7 @@ function tasksIn({ name: db, tables }: DatabaseName): Destination[] {
   return [
     ...(isNow && may('config', db) ? [newTable] : []),
     ...tables.flatMap(({ name }) => [
-      ...(may('read', db, name) ? [task(`Export ${db}.${name}`, name)] : []),
+      ...(!isNow || may('read', db, name) ? [task(`Export ${db}.${name}`, name)] : []),
       ...(isNow && may('config', db, name) ? ['Schema', 'Row expiry', 'Write hook'] : []).map(setting =>
         task(`${setting} of ${db}.${name}`, name, 'settings'),
       ),

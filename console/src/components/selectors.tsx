@@ -60,7 +60,11 @@ export function SelectorInput({ name, label }: { name: keyof typeof INPUTS; labe
 }
 
 export const WhereField = (props: Binding<string> & FieldProps) => (
-  <TextField {...props} hint="Such as tenant_id=t7 app.tenants:id=t7. A row must meet one condition for its table." />
+  <TextField
+    {...props}
+    problem={props.problem ?? problemOf('where', props.value)}
+    hint="Such as tenant_id=t7 app.tenants:id=t7. A row must meet one condition for its table."
+  />
 );
 
 function RowList({ title, rows, total }: { title: string; rows: string[]; total: number }) {

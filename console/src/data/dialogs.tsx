@@ -35,7 +35,6 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
       <Dialog
         title="New database"
         action="Create"
-
         onClose={close}
         onAction={async writer => {
           await writer.write(r.dbCreate(name));
@@ -51,7 +50,6 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
       <Dialog
         title={`New table in ${request.db}`}
         action="Create"
-
         onClose={close}
         onAction={async writer => {
           await writer.write(r.db(request.db).tableCreate(name, { primaryKey: key }));
@@ -73,7 +71,6 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
       <Dialog
         title={`Rename ${request.db}`}
         action="Rename"
-
         onClose={close}
         onAction={async writer => {
           await writer.write(r.db(request.db).config().update({ name }));

@@ -7,14 +7,13 @@ import { href } from '../state/route';
 import {
   NOT_CURRENT,
   type Vault,
-  isNotCurrent,
   isUnavailable,
   issues,
   recoveryWindow,
   serverStatus,
   statusError,
 } from '../state/server';
-import { isLeaderless } from '../state/session';
+import { isFenced, isLeaderless } from '../state/session';
 import { Coverage, partialBackups, wholeSince } from './coverage';
 
 /** Describes the RPO for the largest failure that one of the vaults is known to survive. */
@@ -49,7 +48,7 @@ export function Summary() {
   return (
     <>
       <Headline />
-      {status && !isLeaderless.value && !statusError.value && !isNotCurrent.value && (
+      {status && !isLeaderless.value && !statusError.value && !isFenced.value && (
         <Coverage vaults={status.vaults} wholeMs={recoveryWindow.value?.since} restorable={status.restorable} />
       )}
     </>
@@ -64,7 +63,7 @@ function Headline() {
         Writes are unavailable. <span class="muted">The state of the backups is unknown until there is a leader.</span>
       </p>
     );
-  if (isNotCurrent.value) return <p class="headline bad">{NOT_CURRENT}.</p>;
+  if (isFenced.value) return <p class="headline bad">{NOT_CURRENT}.</p>;
   if (statusError.value)
     return (
       <>

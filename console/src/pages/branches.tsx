@@ -14,7 +14,6 @@ import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, path, setParams, query } from '../state/route';
 import { branchUrl } from '../state/branch';
-
 import { fetchNow } from '../state/session';
 import { notify } from '../state/toasts';
 

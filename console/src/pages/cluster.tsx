@@ -12,8 +12,8 @@ import { Isolated } from '../components/isolated';
 import { send } from '../reql/http';
 import type { MemberRow } from '../reql/rows';
 import { useQuery } from '../state/query';
-import { NOT_CURRENT, isNotCurrent, loadMembers } from '../state/server';
-import { session } from '../state/session';
+import { NOT_CURRENT, loadMembers } from '../state/server';
+import { isFenced, session } from '../state/session';
 
 /** This server's log and storage metrics, from /metrics. */
 function Metrics() {
@@ -67,7 +67,7 @@ export default function Cluster() {
       ? describeQuorum(value)
       : undefined;
   const state =
-    isNotCurrent.value && !tolerance?.isBad
+    isFenced.value && !tolerance?.isBad
       ? { text: NOT_CURRENT, more: '“Failover to a standby”, below, has the next step.', isBad: true }
       : tolerance;
   return (

@@ -28,8 +28,8 @@ export function TablePage({
 }) {
   const tab = path.value[3] ?? 'documents';
   const isNow = viewedTime.value === null;
-  const mayRead = may('read', db, table),
-    mayConfigure = may('config', db, table);
+  const mayRead = isNow ? may('read', db, table) : known !== undefined, // the past lists only readable tables
+    mayConfigure = isNow && may('config', db, table);
   const info = useQuery<TableInfo | undefined>(
     async signal =>
       known?.primaryKey ? { primary_key: known.primaryKey } : mayRead ? infoOf(db, table, signal) : undefined,
@@ -37,7 +37,7 @@ export function TablePage({
   );
   const primaryKey = known?.primaryKey ?? info.value?.primary_key;
   const gap = isNow ? undefined : info.value?.not_in_step;
-  if (isMissing || !(mayRead || mayConfigure))
+  if (isMissing || (isNow && !mayRead && !mayConfigure))
     return (
       <Empty
         title={`There ${isNow ? 'is' : 'was'} no table ${db}.${table}${isNow ? '' : ' at that time'}${isAdmin.value ? '' : ' that you may use'}`}
@@ -70,7 +70,7 @@ export function TablePage({
             </a>
           ))}
       </nav>
-      {isNow && mayConfigure && (tab === 'settings' || !mayRead) ? (
+      {mayConfigure && (tab === 'settings' || !mayRead) ? (
         <Settings db={db} table={table} />
       ) : known === undefined || primaryKey === undefined ? (
         info.error ? (
@@ -79,7 +79,7 @@ export function TablePage({
           <p class="muted">Reading the table …</p>
         )
       ) : tab === 'indexes' ? (
-        <Indexes db={db} table={table} canChange={isNow && mayConfigure} />
+        <Indexes db={db} table={table} canChange={mayConfigure} />
       ) : tab === 'changes' && isNow ? (
         <Feed db={db} table={table} primaryKey={primaryKey} />
       ) : (

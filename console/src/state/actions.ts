@@ -9,8 +9,8 @@ import { QueryError } from '../reql/connection';
 import { Unreachable } from '../reql/http';
 import type { JobDocument } from '../reql/rows';
 import { type Raw, type Term, system } from '../reql/terms';
-import { type JobRequest, follow, newId, noteCancelled, pause, show } from './jobs';
-import { invalidate } from './query';
+import { type JobRequest, follow, newId, noteCancelled, show } from './jobs';
+import { invalidate, pause } from './query';
 import { isUncertain, runQuery } from './session';
 import { notify, notifyError } from './toasts';
 
@@ -184,7 +184,7 @@ export function useAction(onError: (error: Error) => void = notifyError, holdMs 
     if (now.isBusy) return false;
     setBusy((now.isBusy = true));
     const writer = new Writer(),
-      held = new Promise(done => setTimeout(done, holdMs));
+      held = pause(holdMs);
     beganMs = performance.now();
     try {
       return (await action(writer)) !== false;

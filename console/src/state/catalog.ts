@@ -27,31 +27,28 @@ export async function loadCatalog(at: string | null, signal?: AbortSignal): Prom
     const table = r.db(db).table(name);
     return r.expr(isNow ? { name, info: table.info(), rows: table.count() } : { name, indexes: table.indexList() });
   };
-  const list = <T>(of: (db: Term, table: Term) => Term) =>
+  const list = <T>(tablesOf: (db: Term) => Term) =>
     fetch<{ name: string; tables: T[] }[]>(
       r
         .dbList()
         .filter((name: Term) => name.ne('rethinkdb'))
-        .map((db: Term) =>
-          r.expr({
-            name: db,
-            tables: r
-              .db(db)
-              .tableList()
-              .map((table: Term) => of(db, table)),
-          }),
-        ),
+        .map((db: Term) => r.expr({ name: db, tables: tablesOf(db) })),
     );
+  const listDescribed = (namesOf: (db: Term) => Term) =>
+    list<Listed>(db => namesOf(r.db(db)).map((name: Term) => describe(db, name)));
   /** Any user may list all names, but only describe the tables that she may read. */
   const listUsable = async (): Promise<{ name: string; tables: Listed[] }[]> => {
-    const usable = (await list<string>((_, name) => name)).flatMap(({ name: db, tables }) => {
-      const own = tables.filter(name => may('read', db, name) || (isNow && may('config', db, name)));
+    if (isAdmin.value) return listDescribed(db => db.tableList());
+    // `may` knows only the present names.
+    if (!isNow) return (await listDescribed(db => db.info()('readable_tables'))).filter(db => db.tables.length);
+    const usable = (await list<string>(db => r.db(db).tableList())).flatMap(({ name: db, tables }) => {
+      const own = tables.filter(name => may('read', db, name) || may('config', db, name));
       const described = own.map(name => (may('read', db, name) ? describe(db, name) : { name }));
-      return own.length || (isNow && may('config', db)) ? { name: db, tables: described } : [];
+      return own.length || may('config', db) ? { name: db, tables: described } : [];
     });
     return fetch(r.expr(usable));
   };
-  return (await (isAdmin.value ? list<Listed>(describe) : listUsable())).map(({ name, tables }) => ({
+  return (await listUsable()).map(({ name, tables }) => ({
     name,
     tables: tables.map(({ info, indexes, ...table }) => ({
       ...table,

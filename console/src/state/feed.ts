@@ -1,6 +1,7 @@
 // A changefeed hook that reconnects after errors.
 import { useEffect, useState } from 'preact/hooks';
 import type { Term } from '../reql/terms';
+import { pause } from './query';
 import { connection, isPermissionError, trackError } from './session';
 
 const RETRY_MS = 2000;
@@ -34,7 +35,7 @@ export function useFeed<T>(
           setError(new Error(`${trackError(failure).message}${isFinal ? '' : ' Retrying …'}`));
           if (isFinal) return;
         }
-        await new Promise(done => setTimeout(done, RETRY_MS));
+        await pause(RETRY_MS);
       }
     };
     void follow();

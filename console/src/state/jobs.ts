@@ -4,7 +4,7 @@ import { signal } from '@preact/signals';
 import type { JobDocument } from '../reql/rows';
 import { system } from '../reql/terms';
 import { openBranch } from './branch';
-import { invalidate, within } from './query';
+import { POLL_DEADLINE_S, invalidate, pause, within } from './query';
 import { fetchNow, isPermissionError, runQuery } from './session';
 import { notify, notifyError } from './toasts';
 
@@ -31,7 +31,6 @@ export interface Followed extends JobRequest {
 
 const POLL_MS = 600,
   DEBOUNCE_MS = 400,
-  POLL_DEADLINE_S = 8,
   MAX_RETRY_WAIT_MS = 60_000;
 const STORAGE_KEY = `rewinddb.console.jobs.${openBranch ?? ''}`;
 
@@ -41,8 +40,6 @@ export const endedJobs = signal(0);
 /** The places that are on the screen. */
 export const shownPlaces = new Set<string>();
 const cancellations = new Map<string, Promise<JobDocument | undefined>>();
-
-export const pause = (ms: number) => new Promise(done => setTimeout(done, ms));
 
 /** `crypto.randomUUID` exists only over HTTPS. */
 export const newId = (): string =>

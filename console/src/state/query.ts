@@ -12,7 +12,7 @@ import { isPermissionError } from './session';
 export const ON_REQUEST = -1;
 const RETRY_S = 2;
 /** For a poll that the server leaves unanswered while it answers others. It doubles with each one that is missed. */
-const POLL_DEADLINE_S = 8;
+export const POLL_DEADLINE_S = 8;
 
 /** A failure to load data again. The page still shows what was loaded at `loadedMs`. */
 export class Outdated extends Error {
@@ -35,6 +35,8 @@ export function invalidate(): void {
 document.addEventListener('visibilitychange', () => document.hidden || invalidate());
 // All parts of a page are marked as old together, and recover together.
 isReachable.subscribe(() => untracked(invalidate));
+
+export const pause = (ms: number) => new Promise(done => setTimeout(done, ms));
 
 /** Gives `load` a signal that also aborts it at a deadline. */
 export async function within<T>(

@@ -7,9 +7,13 @@ const WORD = /(?:[^\s"]|"(?:[^"\\]|\\.)*"?)+/g,
 export const formatTag = ([name, value]: [string, string]): string =>
   `${name}=${PLAIN_VALUE.test(value) ? value : JSON.stringify(value)}`;
 
-function parseTag(word: string): [string, string] {
-  const [, name, value] = /^([^=]+)=(.*)$/s.exec(word) ?? [];
-  const problem = new Error(`A tag is NAME=VALUE, such as \`request=9f31\`, unlike \`${word}\`.`);
+const TAG = 'A tag is NAME=VALUE, such as `request=9f31`',
+  CONDITION = 'A condition is FIELD=VALUE, such as `tenant_id=t7`';
+
+/** rule: for the error if the word is malformed. */
+function parsePair(word: string, rule: string): [string, string] {
+  const [, name, value] = /^([^=]+)=(.+)$/s.exec(word) ?? [];
+  const problem = new Error(`${rule}, unlike \`${word}\`.`);
   if (name === undefined || value === undefined) throw problem;
   try {
     return [name, value.startsWith('"') ? (JSON.parse(value) as string) : value];
@@ -26,7 +30,7 @@ export function whereOf(text: string | undefined): { where?: string[] } {
 
 /** The field `tags` of a request, if the text has any. Throws if one is malformed. */
 export function tagsOf(text: string | undefined): { tags?: Record<string, string> } {
-  const pairs = text?.match(WORD)?.map(parseTag) ?? [],
+  const pairs = text?.match(WORD)?.map(word => parsePair(word, TAG)) ?? [],
     tags = Object.fromEntries(pairs);
   if (Object.keys(tags).length < pairs.length) throw new Error('A query has only one value for each tag.');
   return pairs.length ? { tags } : {};
@@ -43,6 +47,7 @@ export function problemOf(name: string, text: string): string | undefined {
   if (name === 'tables' && text.trim() && !listOf(text).length) return 'Name a table, or clear this field.';
   try {
     if (name === 'tags') tagsOf(text);
+    if (name === 'where') whereOf(text).where?.forEach(word => parsePair(word, CONDITION));
     return undefined;
   } catch (error) {
     return (error as Error).message;

@@ -83,7 +83,6 @@ const statusS = computed(() => (page.value === 'overview' ? PULSE_S : STATUS_S))
 effect(() => {
   void [user.value, mayReadStatus.value];
   state.value = NOT_LOADED;
-
   issues.value = [];
 });
 effect(() => {
@@ -98,6 +97,7 @@ effect(() => {
 });
 effect(() => {
   isLeaderless.value = issues.value.some(issue => issue.type === 'cluster_unavailable');
+  isFenced.value = issues.value.some(issue => issue.type === 'cluster_not_current');
 });
 
 /** Whether the server cannot use a vault's location, so that its inventory is unknown or out of date. */
@@ -124,9 +124,4 @@ export const shippedIndex = computed(() =>
   Math.max(0, ...(serverStatus.value?.vaults ?? []).map(vault => vault.shipped_index ?? 0)),
 );
 
-/** Whether the cluster was demoted or replaced. */
-export const isNotCurrent = computed(() => issues.value.some(issue => issue.type === 'cluster_not_current'));
-effect(() => {
-  isFenced.value = isNotCurrent.value;
-});
 export const NOT_CURRENT = 'This cluster is not current, and is read-only';

@@ -24,17 +24,12 @@ export async function loadSession(): Promise<void> {
   setSession(await (await send('/session')).json());
 }
 
-/** Logs in. Returns the error message on failure. */
-export async function logIn(name: string, password: string): Promise<string | undefined> {
-  try {
-    await connection.close().catch(() => undefined); // only the previous user may close it
-    const response = await send('/session', { method: 'POST', body: JSON.stringify({ user: name, password }) });
-    if (!response.ok) return (await response.text()).trim();
-    setSession(await response.json());
-    return undefined;
-  } catch (error) {
-    return (error as Error).message;
-  }
+/** Throws if the server refuses. */
+export async function logIn(name: string, password: string): Promise<void> {
+  await connection.close().catch(() => undefined); // only the previous user may close it
+  const response = await send('/session', { method: 'POST', body: JSON.stringify({ user: name, password }) });
+  if (!response.ok) throw new Error((await response.text()).trim());
+  setSession(await response.json());
 }
 
 export async function logOut(): Promise<void> {
@@ -45,7 +40,6 @@ export async function logOut(): Promise<void> {
 /** Updates the session after a failed request, and returns the error. */
 export function trackError(error: unknown): Error {
   if (error instanceof LoggedOut) loadSession().catch(() => undefined);
-
   return error as Error;
 }
 

@@ -4,14 +4,13 @@ import { ErrorMessage } from '../components/message';
 import { count, formatTime, plural } from '../format';
 import { Empty } from '../components/controls';
 import { useForm } from '../components/form';
-import { endedJobs } from '../state/jobs';
-
 import { Drawer } from '../components/drawer';
 import { ExportDialog } from '../components/export';
 import { type Editing, Grid } from '../components/grid';
 import { Icon } from '../components/icons';
 import { type Term, r } from '../reql/terms';
 import { type Row, distinctBy, fitsLine } from '../state/documents';
+import { endedJobs } from '../state/jobs';
 import { useQuery } from '../state/query';
 import { viewedTime, setParams, query } from '../state/route';
 import { may } from '../state/permissions';
@@ -31,6 +30,20 @@ const MAX_SORTED_EXPORT = 100_000; // the server's array limit, since it holds a
 const ANY_TABLE_SIZE = { array_limit: Number.MAX_SAFE_INTEGER }; // the limit also counts the rows that a sort drops
 
 const TYPING_MS = 300; // the pause after which a filter is applied
+
+/** The text of a parameter of the URL, which gets it when the typing pauses. */
+function useTypedParam(name: string) {
+  const applied = query.value.get(name) ?? '';
+  const [text, setText] = useState(applied);
+  // A layout effect cancels the previous timer at once. One that fired after the next edit would overwrite that edit.
+  useLayoutEffect(() => {
+    if (text === applied) return undefined;
+    const timer = setTimeout(() => setParams({ [name]: text || null }), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [text]);
+  useLayoutEffect(() => setText(applied), [applied]); // for example, after Back
+  return [text, setText] as const;
+}
 
 function conditionsIn(text: string | undefined): Conditions | undefined {
   try {
@@ -72,28 +85,15 @@ export function Documents({
   } = Object.fromEntries(query.value);
   const by = field === undefined ? { by: index ?? primaryKey, isIndex: true } : { by: field, isIndex: false };
   const isDown = order === 'down';
-  const [value, setValue] = useState(requested);
+  const [value, setValue] = useTypedParam('value');
   const opened = keyIn(doc);
   const [isInserting, setInserting] = useState(false);
   const form = useForm();
   const mayWrite = viewedTime.value === null && may('write', db, table);
   const [round, setRound] = useState(0);
-  // Layout effects cancel the previous timer at once. One that fired after the next edit would overwrite that edit.
-  useLayoutEffect(() => {
-    if (value === requested) return undefined;
-    const timer = setTimeout(() => setParams({ value: value || null }), TYPING_MS);
-    return () => clearTimeout(timer);
-  }, [value]);
-  useLayoutEffect(() => setValue(requested), [requested]); // for example, after Back
-  const [editedWhere, setEditedWhere] = useState<string | undefined>(where);
-  useLayoutEffect(() => {
-    if (editedWhere === where) return undefined;
-    const timer = setTimeout(() => setParams({ where: editedWhere ?? null }), TYPING_MS);
-    return () => clearTimeout(timer);
-  }, [editedWhere]);
-  useLayoutEffect(() => setEditedWhere(where), [where]);
-  const conditions = conditionsIn(editedWhere) ?? parseConditions(undefined);
-  const setConditions = (next: Conditions): void => setEditedWhere(next.list.length ? JSON.stringify(next) : undefined);
+  const [editedWhere, setEditedWhere] = useTypedParam('where');
+  const conditions = conditionsIn(editedWhere || undefined) ?? parseConditions(undefined);
+  const setConditions = (next: Conditions): void => setEditedWhere(next.list.length ? JSON.stringify(next) : '');
   const source = r.db(db).table(table);
   const hasOrder = !by.isIndex || isInIndexOrder(requested);
   const isByKey = column === primaryKey && hasOrder && (!by.isIndex || by.by === primaryKey);

@@ -112,7 +112,6 @@ export function Expiry({
         <Dialog
           title={`Expire rows of ${table}?`}
           action={expiry ? 'Resume' : 'Start'}
-
           onClose={() => {
             setIndex(undefined);
             setParams({ expiry: null });

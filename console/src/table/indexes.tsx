@@ -1,10 +1,8 @@
 // The Indexes tab of a table: list, build progress, create and drop.
 import { useEffect, useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
-
 import { Confirm, Empty, Meter, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
-
 import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { viewedTime } from '../state/route';

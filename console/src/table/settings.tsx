@@ -1,7 +1,7 @@
 // The Settings tab of a table: configuration, write hook and permissions.
 import { useState } from 'preact/hooks';
 import { GLOBAL, GrantDialog, GrantTable, grants } from '../access/grants';
-import { Field, NAME, TextField, checkForm } from '../components/form';
+import { Field, Form, NAME, TextField } from '../components/form';
 import { EraseDialog, canErase } from '../components/erase';
 import { Icon } from '../components/icons';
 import { ErrorMessage } from '../components/message';
@@ -90,20 +90,12 @@ export function Settings({ db, table }: { db: string; table: string }) {
       <section class="card c6 stack">
         <h2>Table</h2>
         <ErrorMessage error={failure ?? loaded.error} />
-        <form
-          class="row fields"
-          data-form
-          noValidate
-          onSubmit={event => {
-            event.preventDefault();
-            if (checkForm(event.currentTarget)) void set({ name });
-          }}
-        >
+        <Form class="row fields" onValid={() => set({ name })}>
           <TextField label="Name" required {...NAME} value={name} onChange={setName} />
           <button class="button" disabled={name === table} aria-disabled={isBusy}>
             Rename
           </button>
-        </form>
+        </Form>
         <Field
           label="Durability"
           hint={

@@ -42,9 +42,9 @@ export function PointInTime({ at }: { at: number }) {
   const form = useForm();
   const day = words.slice(0, 10);
   return (
-    <section class="card">
+    <section class="card stack tight">
       <header class="row wrap">
-        <h2 class="grow">{formatTime(at, true)}</h2>
+        <h2>{formatTime(at, true)}</h2>
         <div {...form.props}>
           <TimeField label="Exact time" isBare required value={at} onChange={ms => viewAt(iso(ms!))} />
         </div>
@@ -89,13 +89,9 @@ export function PointInTime({ at }: { at: number }) {
         </ExportDialog>
       )}
       <ErrorMessage error={error} />
-      {isLoading && (
-        <p class="muted" style={{ marginTop: '12px' }}>
-          Loading the tables …
-        </p>
-      )}
+      {isLoading && <p class="muted">Loading the tables …</p>}
       {value && (
-        <div class="row wrap" style={{ marginTop: '12px' }}>
+        <div class="row wrap">
           {value.flatMap(db =>
             db.tables.map(table => (
               <a class="pill past shrinks" key={`${db.name}.${table.name}`} href={href(['data', db.name, table.name])}>

@@ -4,7 +4,7 @@ import { ErrorMessage } from '../components/message';
 import { formatTime } from '../format';
 import { Strip } from '../components/strip';
 import { type Range, activityOf, span } from '../state/activity';
-import { useQuery } from '../state/query';
+import { pause, useQuery } from '../state/query';
 
 const MINUTE = 60_000,
   HOUR = 60 * MINUTE,
@@ -37,7 +37,7 @@ export function Timeline({
   const { value: detail, error } = useQuery(
     async signal => {
       if (range === null) return null;
-      await new Promise(done => setTimeout(done, ZOOMING_MS));
+      await pause(ZOOMING_MS);
       signal.throwIfAborted();
       return activityOf(low, high, signal);
     },

@@ -222,7 +222,7 @@ function Undo({ name, selected }: { name: string; selected: Selection }) {
       {undone.some(isErasure) && <p class="note">Erasures are final: no undo or restore returns the erased rows.</p>}
       {outcome && <Notes texts={omissionsOf(outcome)} />}
       {value && <Omissions job={value} />}
-      <ErrorMessage error={error} />
+      {form.isValid && <ErrorMessage error={error} />}
       {job === undefined ? (
         <section class="card undo-summary" aria-live="polite" aria-busy={isLoading}>
           {!form.isValid ? (
@@ -280,7 +280,7 @@ function Undo({ name, selected }: { name: string; selected: Selection }) {
       {done && <Conflicts plan={done} choices={choices} onExport={onExport} />}
       {value && !done && <SampleRows plan={value} />}
       {job === undefined && (
-        <details class="card" open={error !== undefined || selected.atomic !== 'null'}>
+        <details class="card" open={(form.isValid && error !== undefined) || selected.atomic !== 'null'}>
           <summary>Options</summary>
           <SelectField
             label="Apply"

@@ -20,8 +20,12 @@ def test_late_field_has_a_column_and_omitted_ones_are_named(conn, page):
     r.table("wide").insert({"id": 1} | {f"f{n:02}": n for n in range(62)}).run(conn)
     page("data/test/late").until(".grid .head", "rare")
     browser = page("data/test/wide")
-    browser.until(".omitted", "No column for 3 more fields: f59, f60, f61")
+    browser.until(".omitted", "No column for 3 more fields: f59, f60, f61. Click a row")
     capture(browser, "omitted-columns")
+    browser.click("text=Export")
+    assert len(download(browser, SUBMIT).splitlines()[0].split(",")) == 63
+    browser.click("#row-0")
+    browser.until(".drawer .tree", "f61")
 
 
 def test_multi_index_yields_each_document_once_and_a_geospatial_one_is_not_offered(conn, people, page):

@@ -36,6 +36,23 @@ def test_double_click_on_stop_runs_nothing(pause_ms, conn, people, page):
     assert people.get(0)["age"].run(conn) == 10
 
 
+def test_double_click_on_stop_keeps_the_changes_of_a_feed(conn, people, page):
+    browser = page("explore")
+    browser.js("addEventListener('mousedown', event => window.clickCount = event.detail, true)")
+
+    def stop_with_double_click():
+        run(browser, "r.table('people').changes()")
+        browser.until(STATUS, "^0 changes, waiting")
+        people.update({"age": r.row["age"] + 1}).run(conn)
+        browser.until(STATUS, "^30 changes, waiting")
+        browser.double_click_with_mouse(".explore [data-form] > button")
+        return browser.js("return window.clickCount") == 2
+
+    wait_until(stop_with_double_click)
+    browser.until(".explore [data-form] > button[aria-disabled=false]", "Run")
+    assert len(json.loads(download(browser, "text=Save JSON"))) == 30
+
+
 def test_changefeed_goes_on_in_its_tab_and_is_saved_whole_from_earlier(conn, people, page):
     browser = page("explore")
     run(browser, "r.table('people').changes()")

@@ -57,7 +57,7 @@ def test_failed_logins_are_throttled(conn, people, page):
     shown = "Wrong user or password"
     for _ in range(12):  # each wait is twice as long, until one is longer than it takes to try again
         enter("wrong")
-        browser.until("form .main:not(:disabled)")
+        browser.until("form .main[aria-disabled=false]")
         shown = browser.until("[role=alert]", "Wrong user or password|Too many")
         if "Too many" in shown:
             break

@@ -1,5 +1,6 @@
 """A field is empty, valid or invalid, and no action runs beside an invalid one."""
 
+import re
 import time
 from datetime import UTC, datetime
 
@@ -109,6 +110,7 @@ FORMS = {
     "database": ("data", ["text=Database"], {}, "name", "my db"),
     "table": ("data", ["[aria-label='New table in test']"], {"name": "t"}, "key", " "),
     "database name": ("data", ["[aria-label='Actions for test']", "text=Rename"], {}, "name", "a.b"),
+    "mail target": ("cluster", ["text=Add a target"], {"kind": "mail", "name": "a", "url": "smtp://x"}, "to", ","),
     "index": ("data/test/people/indexes", ["text=Index"], {"field": "age"}, "name", " "),
     "expiry": ("data/test/people/settings", ["text=Set up"], {}, None, ""),
     "user": ("users", ["text=User"], {"password": "x"}, "id", " "),
@@ -189,6 +191,11 @@ def test_half_typed_fields_outside_dialogs(conn, people, page):
     type_keys(browser, "#main [type=datetime-local]", "\ue003")  # Backspace
     browser.until("#main [inert]", "Restore")
 
+    browser = page("time")
+    type_keys(browser, "#main [type=datetime-local]", [*"0302", "Enter"])
+    browser.until("#main .field [role=alert]", "Complete this time")
+    assert browser.js("return location.hash") == "#/time"
+
     browser = page("data/test/people")
     browser.click("text=Condition")
     browser.fill(".condition [aria-label=Field]", "age")
@@ -214,6 +221,82 @@ def test_half_typed_fields_outside_dialogs(conn, people, page):
     assert people.count().run(conn) == 30
 
 
+def test_half_typed_login_is_flagged_and_not_sent(conn, page):
+    SYSTEM.table("users").insert({"id": "eve", "password": " right "}).run(conn)
+    browser = page("login")
+    browser.js("const send = fetch; window.sent = []; window.fetch = (url, init) => (sent.push(url), send(url, init))")
+    browser.fill("[name=password]", " right ")
+    browser.fill("[name=user]", " ")
+    browser.press("Enter")
+    browser.until(".field:has([name=user][aria-invalid=true]) [role=alert]", "Fill in this field")
+    capture(browser, "invalid-login")
+    assert "./session" not in browser.js("return sent")
+    browser.fill("[name=user]", "eve ")
+    browser.click("text=Log in")
+    browser.until("[aria-label='User eve']")
+    assert browser.js("return sent").count("./session") == 1
+
+
+def test_half_typed_confirmation_drops_nothing(conn, people, page):
+    browser = page("data/test/people/settings")
+    browser.js(RECORD_WRITES)
+    browser.click("text=Drop this table")
+    type_keys(browser, ".dialog [name=name]", [*"peopl", "Enter"])
+    browser.js("find('.dialog form').requestSubmit()")
+    assert browser.js("return [find(arguments[0]).disabled, writes]", SUBMIT) == [True, []]
+
+
+@pytest.mark.parametrize(
+    ("field", "keys", "shown"),
+    [
+        (".fields [type=datetime-local]", "0302", "Complete this time"),
+        ("[aria-label=Tags]", "request=", "A tag is NAME=VALUE"),
+        ("[aria-label='Rows where']", "name", "A condition is FIELD=VALUE"),
+    ],
+)
+def test_half_typed_selection_holds_up_the_undo(field, keys, shown, conn, people, page):
+    people.update({"age": 0}).run(conn)
+    browser = page(f"time/{last_query(conn)}")
+    browser.until(".undo-summary", "Undo 30 rows")
+    type_keys(browser, field, keys)
+    browser.js("document.activeElement.blur()")
+    browser.until("#main .field [role=alert]", shown)
+    assert not browser.exists(".undo-summary button")
+    capture(browser, f"half-typed-undo-{keys.rstrip('=')}")
+
+
+def test_half_typed_condition_holds_up_a_restore_an_erasure_and_a_comparison(people, page):
+    unclosed, rule = 'name="P1', "A condition is FIELD=VALUE"
+    browser = page(f"time?at={now()}")
+    browser.js(RECORD_WRITES)
+    browser.click("#main a.main + button")
+    browser.click("text=In place")
+    browser.fill(".dialog [name=where]", unclosed)
+    browser.until(".dialog .field [role=alert]", rule)
+    browser.until(".dialog [aria-live] :is(.error, strong)")
+    browser.js("find('.dialog form').requestSubmit()")
+    capture(browser, "half-typed-where")
+    assert browser.js("return writes") == []
+
+    browser = page("data/test/people/settings")
+    browser.js(RECORD_WRITES)
+    browser.click("text=Erase rows …")
+    browser.click("text=By field")
+    browser.fill(".dialog [name=where]", "name=P2 " + unclosed)
+    browser.fill(".dialog [name=confirm]", "test.people")
+    browser.until(".dialog .field [role=alert]", rule)
+    browser.until_gone("text=Reading the history …")
+    browser.js("find('.dialog form').requestSubmit()")
+    capture(browser, "half-typed-erasure")
+    assert browser.js("return writes") == []
+
+    browser = page(f"time?from={now()}")
+    browser.until("#main", "What changed")
+    browser.fill("[aria-label='Rows where']", unclosed)
+    browser.until("#main .field [role=alert]", rule)
+    wait_until(lambda: "What changed" not in browser.text("#main"))
+
+
 def test_comparison_ends_at_the_typed_time_and_keeps_its_start(conn, people, page):
     start = now()
     browser = page(f"time?at={start}")
@@ -235,7 +318,12 @@ def test_comparison_ends_at_the_typed_time_and_keeps_its_start(conn, people, pag
     )
     browser.click("#main .fields button:last-child")
     browser.until(".dialog [aria-live]", "to insert: 30")
-    assert "Choose an earlier time" in page("time?at=2999-01-01T00:00:00Z").until("#main .error", "in the future")
+
+
+def test_future_time_is_explained(people, page):
+    browser = page("time?at=2999-01-01T00:00:00Z")
+    assert "clock_leap" not in browser.until("#main .error", "(?s)in the future: the server's time is.*earlier time")
+    capture(browser, "future-time")
 
 
 @pytest.mark.parametrize("scope", ["test.people", "rethinkdb"])
@@ -270,6 +358,22 @@ def test_cell_takes_the_type_of_its_column(conn, page):
     edit_cell(browser, 1, "at", "2026-03-01T13:00:00+01:00")
     browser.until(".grid [role=alert]", "Nothing was changed")
     capture(browser, "offset-only")
+
+
+def test_new_offset_is_stored_or_said_to_be_no_change(conn, people, page):
+    people.get(0).update({"at": r.iso8601("2026-03-01T12:00:00Z")}).run(conn)
+    browser = page("data/test/people?doc=0")
+    browser.click("text=Edit")
+    browser.until(".drawer textarea")
+    text = re.sub(r"T12:00[^\"]*", "T13:00:00+01:00", browser.js("return find('.drawer textarea').value"))
+    browser.fill(".drawer textarea", text)
+    browser.click("text=Save")
+    browser.until(".drawer .error", "Nothing was changed.*only in their offset")
+    assert people.get(0)["at"].timezone().run(conn) == "+00:00"
+    browser.fill(".drawer textarea", text.replace("P0", "Ann"))
+    browser.click("text=Save")
+    browser.until(".drawer .tree", "Ann")
+    assert people.get(0)["at"].timezone().run(conn) == "+01:00"
 
 
 def test_range_of_dates_finds_date_strings_in_an_index(conn, page):

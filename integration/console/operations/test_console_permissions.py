@@ -85,3 +85,30 @@ def test_withdrawn_grant_closes_the_grid(conn, people, eve, page):
     browser.click("text=All tables")
     browser.until("#main", "There are no tables that you may use")
     capture(browser, "no-grant")
+
+
+@pytest.mark.parametrize("renamed", ["table", "database"])
+def test_past_is_browsed_under_the_former_name(renamed, conn, people, eve, page):
+    r.table_create("salaries").run(conn)
+    people.grant("eve", {"read": True}).run(conn)
+    before = now()
+    (people if renamed == "table" else r.db("test")).config().update({"name": "staff"}).run(conn)
+    browser = log_in(page("login"), "eve", "right")
+    visit(browser, f"data?at={before}")
+    assert "salaries" not in browser.until(".tables", "people")
+    browser.click(".tables li a")
+    browser.until(".grid", "P1")
+    browser.click("#row-1")
+    browser.until(".drawer .tree", "P1")
+    browser.until_gone("text=Reading earlier versions …")
+    capture(browser, f"former-{renamed}")
+    assert failed_queries(conn) == []
+
+
+def test_past_before_the_grant_is_not_offered(conn, people, eve, page):
+    before = now()
+    people.grant("eve", {"read": True}).run(conn)
+    browser = log_in(page("login"), "eve", "right")
+    visit(browser, f"data/test/people?at={before}")
+    browser.until("#main", "no table test.people at that time that you may use")
+    assert failed_queries(conn) == []

@@ -10,7 +10,7 @@ from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
-from integration.kit.console import PAGES, address, capture, frozen, last_query, run, show
+from integration.kit.console import PAGES, address, capture, frozen, last_query, now, run, show
 from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, vault
 from integration.kit.waiting import wait_until
 
@@ -45,10 +45,10 @@ def test_frozen_member_is_not_shown_as_healthy(browser, tmp_path):
         assert re.search(rf"no connection to member \d \({paused.name}\)", leader.process.output)
 
 
-@pytest.mark.parametrize("path", [*PAGES, "data/test/people?doc=1", "time/{query}", "time?from="])
+@pytest.mark.parametrize("path", [*PAGES, "data/test/people?doc=1", "time/{query}", "time?from=", "time?at={now}"])
 def test_page_notices_a_frozen_server_and_recovers(path, server, conn, people, page):
     people.update({"age": 0}).run(conn)
-    browser = page(path.format(query=last_query(conn)))
+    browser = page(path.format(query=last_query(conn), now=now()))
     browser.until("#main h1")
     with frozen(server):
         assert seconds_until_alarm(browser) < 10
@@ -72,6 +72,35 @@ def test_pages_that_are_opened_during_the_silence_say_so(server, people, page):
             browser.js("location.hash = arguments[0]", f"#/{path}")
             browser.until("#main", SILENT)
     browser.until("#main h1", "Logs")
+
+
+def test_login_reports_a_frozen_server_and_keeps_its_fields(server, conn, page):
+    SYSTEM.table("users").insert({"id": "eve", "password": "right"}).run(conn)
+    browser = page("login")
+    browser.fill("[name=user]", "eve")
+    browser.fill("[name=password]", "right")
+    with frozen(server):
+        began_s = time.monotonic()
+        browser.click("text=Log in")
+        browser.until("form .error", SILENT)
+        assert time.monotonic() - began_s < 10
+        capture(browser, "frozen-login")
+    wait_until(lambda: browser.exists("[aria-label='User eve']") or browser.js("find('form .main')?.click()"))
+
+
+def test_diff_of_a_branch_notices_a_frozen_server(server, conn, people, page):
+    SYSTEM.table("branches").insert({"name": "staging"}).run(conn)
+    try:
+        browser = page("branches/staging")
+        browser.until("#main", "No difference")
+        with frozen(server):
+            browser.click("text=Refresh")
+            assert seconds_until_alarm(browser) < 10
+            assert "No difference" not in browser.until("#main", SILENT)
+            capture(browser, "frozen-diff")
+        browser.until("#main", "No difference")
+    finally:
+        SYSTEM.table("branches").delete().run(conn)
 
 
 def test_poll_that_gets_no_response_is_given_up(page):
