@@ -113,6 +113,8 @@ def test_counter_is_reverted_by_its_difference(server, conn, people, spoiled, pa
         browser.click(".conflicts [name=delta]")
         browser.click("text=Undo 30 rows")
         browser.until("#main", "Done: 30 rows")
+        browser.send("/refresh")  # the selection is still in the URL, and must not subtract the difference again
+        browser.until(".undo-summary", "nothing to undo")
     assert people.order_by("id")["visits"].run(conn) == [len(visits)] + [0] * 29
 
 

@@ -265,6 +265,16 @@ def test_half_typed_selection_holds_up_the_undo(field, keys, shown, conn, people
     capture(browser, f"half-typed-undo-{keys.rstrip('=')}")
 
 
+def test_click_on_undo_does_not_overtake_a_condition_that_was_just_typed(conn, people, page):
+    people.update({"age": 0}).run(conn)
+    browser = page(f"time/{last_query(conn)}")
+    browser.until(".undo-summary", "Undo 30 rows")
+    type_keys(browser, "[aria-label='Rows where']", "name=P3")
+    browser.double_click_with_mouse(".undo-summary button")
+    browser.until(".undo-summary", "Undo 1 row")
+    assert people["age"].distinct().run(conn) == [0]
+
+
 def test_half_typed_condition_holds_up_a_restore_an_erasure_and_a_comparison(people, page):
     unclosed, rule = 'name="P1', "A condition is FIELD=VALUE"
     browser = page(f"time?at={now()}")

@@ -17,8 +17,8 @@ def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
     server = start()
     conn = server.connect()
 
-    def status():
-        return run_cli("status", "-c", f"127.0.0.1:{server.port}").stdout
+    def status(expect=0):
+        return run_cli("status", "-c", f"127.0.0.1:{server.port}", expect=expect).stdout
 
     def show(path, selector, pattern):
         browser.open("about:blank")
@@ -45,7 +45,7 @@ def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
         add_vault(conn, f"file://{other_file_system}", "other")
         done(conn)
         assert "were lost now" not in show("overview", ".headline", "The vault other is in memory")
-        assert "in memory" in status()
+        assert "in memory" in status(expect=1)  # the issue is critical
         SYSTEM.table("vaults").filter({"name": "other"}).update({"pause": True}).run(conn)
         show("overview", ".headline", "same disk")
         server.kill()
