@@ -3,7 +3,7 @@
 from importlib import import_module
 
 import pytest
-from twisted.internet.defer import ensureDeferred, execute
+from twisted.internet.defer import Deferred, ensureDeferred, execute
 
 from rewinddb.model.errors import RewindError
 from rewinddb.operating_system import late_imports
@@ -28,6 +28,17 @@ def test_loaded_feature_survives_a_reinstallation(reinstall):
     assert outcome(feature).__name__ == "json"
     reinstall()
     assert (outcome(feature).__name__, len(threads)) == ("json", 1)
+
+
+def test_concurrent_loads_get_the_same_objects():
+    threads = [Deferred(), Deferred()]
+    unused, found = threads.copy(), []
+    feature = LateImport("restores", object, lambda call: unused.pop())
+    for _ in threads:
+        ensureDeferred(feature.load()).addCallback(found.append)
+    for thread in threads:
+        thread.callback(object())
+    assert found == [feature.loaded, feature.loaded]
 
 
 def test_no_feature_is_loaded_from_another_installation(reinstall):
