@@ -208,7 +208,11 @@ def _omitted_keys(components: list[bytes]) -> list[bytes]:
 def keys_or_stand_ins(function: Func, rows: list[Any]) -> list[bytes]:
     """Returns the key of a function's value for each row, or its stand-in (`model/index_function`)."""
     try:
-        return list(map(_key_or_stand_in, _values(function, rows, _MISSING)))
+        values = _values(function, rows, _MISSING)
+        if set(map(type, values)) <= {str, int}:  # equal values then have equal keys, unlike 1 and True
+            keys = {value: _key_or_stand_in(value) for value in set(values)}
+            return [keys[value] for value in values]
+        return list(map(_key_or_stand_in, values))
     except RecursionError:
         return [keys_or_stand_ins(function, [row])[0] for row in rows] if len(rows) > 1 else [OTHER_KEY]
 
