@@ -73,8 +73,9 @@ PARTS: Final = {
         BACKUPS, "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby", "--sizes 10"
     ),
     "large_table": Part(
-        BACKUPS, "large_table --rows 100000,1000000 --only undrop,replace,database,undo,vault", "--rows 2000,4000"
+        BACKUPS, "large_table --rows 100000,1000000 --only undrop,replace,database,vault", "--rows 2000,4000"
     ),
+    "large_undo": Part(BACKUPS, "large_table --rows 100000,1000000 --only undo", "--rows 2000,4000"),
     "branches": Part(BACKUPS, "branches --rows 200000 --seconds 3", "--rows 10000 --changes 1000 --seconds 1"),
     "archiving": Part(BACKUPS, "archiving costs", "--scale 0.05"),
 }

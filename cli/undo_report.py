@@ -105,7 +105,7 @@ def format_equivalent_restore(restore: EquivalentRestore) -> list[str]:
     """Describes the field `equivalent_restore`, which is known long before a large preview ends."""
     return [
         f"This undo covers most of {restore['table']}, and nobody has written to the table since.",
-        "A restore gives the same rows in a fraction of the time, but discards any write from now on:",
+        "A restore gives the same rows, often sooner, but discards any write from now on:",
         f"    {same_server('restore', '--to', restore['to'], '--table', restore['table'], '--replace')}",
         "",
     ]

@@ -1,4 +1,4 @@
-"""Names the restore that has the same result as a large undo, and costs a fraction of it."""
+"""Names the restore that has the same result as a large undo, and often takes less time."""
 
 from collections.abc import Callable
 

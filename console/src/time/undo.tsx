@@ -58,7 +58,7 @@ function omissionsOf(job: UndoJob): string[] {
   return [
     ...(restore
       ? [
-          `Nobody has written to ${restore.table} since, so a restore gives the same rows much faster: ` +
+          `Nobody has written to ${restore.table} since, so a restore gives the same rows, often sooner: ` +
             `\`rewinddb restore --to ${restore.to} --table ${restore.table} --replace\``,
         ]
       : []),

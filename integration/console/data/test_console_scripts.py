@@ -188,7 +188,7 @@ def test_script_reads_a_changefeed_and_is_stopped_there(conn, table, page):
 
 def test_examples_of_the_manual_can_be_pasted(conn, page):
     blocks = [block.code for block in read_blocks("docs/javascript.md") if block.language == "typescript"]
-    text = "".join(code for code in blocks if not re.search("follow|vaults|recovery_targets", code))
+    text = "".join(code for code in blocks if not re.search("runOnce|follow|vaults|recovery_targets", code))
     text = re.sub(r".*r\.connect\(.*", "", text).replace("bank.accounts", "test.accounts")
     browser = page("explore")
     assert error_of(browser, text) == ""

@@ -56,7 +56,8 @@ def test_failed_drill_ends_every_claim_of_a_tested_recovery(start, browser, tmp_
         browser.click("nav a[title=Overview]")
         assert not re.search("was tested|You can restore|All databases", browser.until("#main", "may fail"))
         capture(browser, "failed-drill-overview")
-        assert "its last drill failed" in run_cli("status", "-c", f"127.0.0.1:{server.port}", expect=1).stdout
+        status = run_cli("status", "-c", f"127.0.0.1:{server.port}", expect=1).stdout
+        assert "A restore from the vault main may fail" in status and "The last drill of backups failed" in status
         done(conn, full=True)
         browser.click("text=Run a drill")
         browser.until(".dialog [role=status]", "The drill passed|problem|damaged|checksum")
