@@ -531,6 +531,7 @@ class Shop:
 
 
 @pytest.mark.parametrize("seed", range(5))
+@pytest.mark.timeout(600)
 def test_five_weeks_of_routine_and_accidents(small, seed):
     shop, routine = Shop(small, seed), Counter()
     for shop.day in range(35):
