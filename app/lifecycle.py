@@ -72,8 +72,8 @@ class Lifecycle:
         server.node.start()
         server.cluster_service.start()
         await server.cluster_service.wait_until_caught_up()
-        server.features.replication.protect()
-        server.features.cutover.client_hold.sync()
+        await server.features.migration.begin()
+        await server.alerts.begin()
         server.drivers.update_server_name()
         await self._separate()
         report_status("Checking the vaults for a successor, and opening the history")
@@ -177,7 +177,7 @@ class Lifecycle:
         server = self._server
         server.is_stopping = True
         server.deleted_log.tick()
-        server.features.replication.log_proofs()
+        server.features.migration.log_proofs()
         was_leader = server.node.is_leader
         await server.features.departures.announce()
         await self._stop_listening()

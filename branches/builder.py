@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred, TimeoutError, ensureDeferred
 
@@ -17,10 +17,13 @@ from rewinddb.branches.prepare.statements import PrepareBranch, StatementReport
 from rewinddb.branches.provenance import Provenance, create_first_checkpoint, new_provenance, write_provenance
 from rewinddb.branches.record import DATA_DIR, BranchRequest
 from rewinddb.consensus.node import Node
-from rewinddb.history.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerLauncher
+
+if TYPE_CHECKING:
+    from rewinddb.history.time_travel.rebuild_jobs import RebuildAll
 
 MAX_LINK_RETRIES: Final = 100  # while the storage engine is behind
 RETRY_S: Final = 0.1
@@ -103,7 +106,8 @@ class BranchBuilder:
             data.mkdir(mode=0o700, parents=True)
             rows = data / "rows"
             if request.at:
-                checkpoint = await self.history.run(RebuildAll(to=request.at, folder=rows), request.at, user=None)
+                rebuild_all = await LateImport("branches of the past", _import_rebuild, self.in_thread).load()
+                checkpoint = await self.history.run(rebuild_all(to=request.at, folder=rows), request.at, user=None)
             else:
                 checkpoint = await self.link(source, rows)
             copied = None if request.source else Inheritance(log_index=checkpoint.log_index, is_past=bool(request.at))
@@ -132,3 +136,9 @@ class BranchBuilder:
                 await self.in_thread(remove_tree, rows)
                 await self.pause(RETRY_S)
         return await source.link_rows(rows)
+
+
+def _import_rebuild() -> type[RebuildAll]:
+    from rewinddb.history.time_travel.rebuild_jobs import RebuildAll
+
+    return RebuildAll

@@ -3,8 +3,6 @@
 from collections.abc import Callable, Mapping
 from typing import Any, TypedDict
 
-from twisted.internet.defer import ensureDeferred
-
 from rewinddb.history.queries.past_access import PastAccessDenied
 from rewinddb.model.documents import Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, RewindError
@@ -12,6 +10,7 @@ from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.reql.context.env import Env
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
+from rewinddb.server.on_demand import wait_in_query
 from rewinddb.server.system_tables import SystemTable
 
 OnProgress = Callable[[Progress], None]
@@ -61,14 +60,14 @@ def computed_table(name: str, compute: Compute, is_open: bool = False) -> System
             raise ReqlOpFailedError(str(error)) from error
         return None if result is None else {"id": key, **to_datum(result)}
 
-    return SystemTable(name, lambda env, identifier_format: (), row=row, admin_only=not is_open, is_open=is_open)
+    return SystemTable(name, row=row, admin_only=not is_open, is_open=is_open)
 
 
 def late_table(name: str, tables: LateImport[Mapping[str, Compute]], *, is_open: bool = False) -> SystemTable:
     """Like `computed_table`, for one of several tables whose code is loaded when the first of them is read."""
 
     def compute(env: Env, key: Any) -> object:
-        loaded = tables.loaded or env.fibers.wait(ensureDeferred(tables.load()))
+        loaded = tables.loaded or wait_in_query(env, tables.load())
         return loaded[name](env, key)
 
     return computed_table(name, compute, is_open)

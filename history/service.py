@@ -67,7 +67,10 @@ class HistoryService:
 
     async def _restore(self, job: Job[RestoreJob]) -> RestoreJob:
         locally = (await self.restores.load()).restore
-        return await (locally(job) if self.source is None else self.source.restore(job, locally))
+        if self.source is not None:
+            return await self.source.restore(job, locally)
+        await self._backups.history.wait_until_readable(self._server.machine.applied_index)
+        return await locally(job)
 
     async def _undo(self, job: Job[UndoJob]) -> UndoJob:
         runner, ports = await self._undos.load(), await self._ports.load()

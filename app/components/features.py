@@ -25,14 +25,12 @@ from rewinddb.history.erasure.member import PURGES
 from rewinddb.history.erasure.request import ERASURES
 from rewinddb.history.erasure.service import ErasureService
 from rewinddb.history.service import HistoryService
-from rewinddb.history.time_travel.cache import create_time_travel
 from rewinddb.history.time_travel.history_log import HistoryLog
 from rewinddb.history.time_travel.inherited_log import InheritedEntries
-from rewinddb.migration.cutover.service import CutoverService
+from rewinddb.history.time_travel.service import TimeTravel
+from rewinddb.migration.facade import Migration
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.ownership import HOLDING, OWNED, OWNERSHIP, ROLLING_BACK, UNBLOCKING, is_in_state
-from rewinddb.migration.replication.service import create_replication
-from rewinddb.migration.source_jobs.service import SourceJobs
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.succession import SUCCESSION
@@ -89,11 +87,7 @@ class Features:
             close_snapshots=self._close_snapshots,
         )
 
-        self.replication = create_replication(context)
-        source = SourceJobs(context, self.backups, self.replication)
-        self.backups.connect_source(source)
-        self.history.connect_source(source)
-        self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
+        self.migration = Migration(context, self.backups, self.history)
 
         self._kept_tables = KeptTables(
             context,
@@ -115,11 +109,7 @@ class Features:
         self._receipts = ReceiptExpiry(context.replica, context.machine, context.fibers, context.log_time.retention_ms)
 
         retention.requirements.append(self.integrity.required_from)
-        retention.needs += [
-            self.integrity.keep_from,
-            self.backups.keep_from,
-            self.cutover.reverse_replication.keep_from,
-        ]
+        retention.needs += [self.integrity.keep_from, self.backups.keep_from, self.migration.keep_from]
         context.log_time.connect(
             context.node,
             context.machine.catalog.documents,
@@ -155,7 +145,7 @@ class Features:
     def _connect_history(self, context: ServerContext, storage: Storage) -> None:
         """Lets queries read past states, and lets resumed feeds read beyond the retained log."""
         settings, history = context.settings, self.backups.history
-        self.time_travel = create_time_travel(context, history=history)
+        self.time_travel = TimeTravel(context, history)
         recent_bytes = settings.log.segment_bytes * 9 // 8  # so that a live stream stays in it at a new segment
         self._history_log = local_log = HistoryLog(
             context.replica,
@@ -177,8 +167,7 @@ class Features:
             self.declared_backups.tick,
             self.automatic_backups.tick,
             self._context.documents.queues.tick,
-            self.replication.tick,
-            self.cutover.tick,
+            self.migration.tick,
             self.time_travel.tick,
             self._inherited_log.tick,
             self._history_log.close_scans,
@@ -196,19 +185,20 @@ class Features:
     def stop(self) -> None:
         self.integrity.stop()
         self._context.documents.queues.stop()
-        self.cutover.stop()
-        self.replication.stop()
+        self.migration.stop()
         self.backups.stop()
 
     def state_replaced(self) -> None:
         """Called after a snapshot has replaced the applied state."""
         self.integrity.files_replaced()
-        for collection in self._collection_listeners:
+        for collection in self._collection_listeners | self._context.documents.queues:
             self.collection_changed(collection)
 
     def collection_changed(self, collection: str) -> None:
         for listener in self._collection_listeners.get(collection, ()):
             listener()
+        if (queue := self._context.documents.queues.get(collection)) is not None:
+            self._context.timers.callLater(0, queue.on_applied)
 
     def _create_collection_listeners(self) -> dict[str, list[Callable[[], object]]]:
         """Returns what to call, by collection, when one of its system documents is written or deleted.
@@ -220,18 +210,15 @@ class Features:
         def deferred(listener: Callable[[], None]) -> Callable[[], object]:
             return partial(self._context.timers.callLater, 0, listener)
 
-        listeners: dict[str, list[Callable[[], object]]] = {
+        return {
             VAULTS.name: [self.integrity.vaults_changed],
             COMPARISONS.name: [self.integrity.comparison_changed],
             ERASURE_LIST.name: [self.erasures.member.list_changed],
             SUCCESSION.name: [self.succession.on_document],
-            REPLICATED_TABLES.name: [self.replication.protect],
-            SOURCES.name: [deferred(self.replication.sources_changed)],
-            OWNERSHIP.name: [self.replication.protect, deferred(self.cutover.client_hold.sync)],
+            REPLICATED_TABLES.name: [self.migration.protect],
+            SOURCES.name: [deferred(self.migration.sources_changed)],
+            OWNERSHIP.name: [self.migration.protect, deferred(self.migration.ownership_changed)],
         }
-        for collection, queue in self._context.documents.queues.items():
-            listeners.setdefault(collection, []).append(deferred(queue.on_applied))
-        return listeners
 
     def _integrity_ports(self, storage: Storage, on_fatal: Callable[[Exception], None]) -> IntegrityPorts:
         def vaults() -> Iterable[VaultDocument]:

@@ -29,7 +29,7 @@ def driver_listener(
     driver = context.settings.driver
     tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
     return DriverListener(
-        features.cutover.new_connection,
+        features.migration.new_connection,
         context.reactor,
         driver.addresses,
         driver.port,
@@ -71,5 +71,9 @@ def _import_metrics(context: ServerContext, features: Features, live: LiveQuerie
     from rewinddb.migration.replication.metrics import ReplicationCollector
     from rewinddb.server.monitoring.server_metrics import LiveCollector, metrics_page
 
-    collectors = BackupCollector(features.backups), ReplicationCollector(features.replication), LiveCollector(live)
+    collectors = (
+        BackupCollector(features.backups),
+        ReplicationCollector(features.migration.statuses),
+        LiveCollector(live),
+    )
     return metrics_page(context, *collectors)

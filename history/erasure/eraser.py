@@ -4,9 +4,9 @@ Invariant: one entry deletes the rows, extends the erasure list and removes the 
 rows of jobs. No restore or undo runs meanwhile, since it could write versions that it has read before.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, closing
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import closing
+from typing import Final, NamedTuple
 
 from twisted.internet.defer import DeferredLock
 
@@ -15,6 +15,7 @@ from rewinddb.backup.service.service import BackupService
 from rewinddb.history.erasure.job_rows import scrub_jobs
 from rewinddb.history.erasure.key_versions import CountVersions, KeyGroup
 from rewinddb.history.erasure.past_tables import FindTables, PastTables, UnreadHistory, derived_index
+from rewinddb.history.erasure.queue_holds import holding
 from rewinddb.history.erasure.related_tables import Coverage, TableGraph
 from rewinddb.history.erasure.request import ErasureJob
 from rewinddb.history.service import HistoryService
@@ -30,10 +31,8 @@ from rewinddb.model.provenance import TableRecord
 from rewinddb.server.alerts.accidents import forget_texts_effects
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.queue import Job, JobQueue
+from rewinddb.server.jobs.queue import Job
 
-POLL_S: Final = 0.05
-MAX_HOLD_S: Final = 2.0
 SCAN_ROWS: Final = 500
 INHERITED_QUERY: Final = "erasure on the server of this branch"  # the query text in the log
 
@@ -58,30 +57,6 @@ class Eraser:
         self._backups = backups
         self._history = history
         self._inheriting = DeferredLock()
-
-    @asynccontextmanager
-    async def holding(self, *queues: JobQueue[Any], check: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
-        """Waits for the running jobs of the queues, calling `check` meanwhile, and keeps others from starting.
-
-        A running job may be waiting for a vault, so it delays those of the other queues by MAX_HOLD_S at most.
-        """
-        context = self._backups.context
-        while True:
-            until_s = context.launcher.seconds() + MAX_HOLD_S
-            for queue in queues:
-                queue.holds += 1
-            try:
-                while any(queue.running for queue in queues) and context.launcher.seconds() < until_s:
-                    check()
-                    await context.sleeper.sleep(POLL_S)
-                if not any(queue.running for queue in queues):
-                    yield
-                    return
-            finally:
-                for queue in queues:
-                    queue.holds -= 1
-            for queue in queues:
-                queue.tick()
 
     async def read_tables(self) -> PastTables:
         log_index = self._server.node.applied_index
@@ -173,7 +148,7 @@ class Eraser:
             missing = [erasure for erasure in erasures if erasure.id not in known]
             if not missing:
                 return
-            async with self.holding(history.restore_queue, history.undo_queue):
+            async with holding(self._backups.context, history.restore_queue, history.undo_queue):
                 past = await self.read_tables()
                 if past.unread:
                     raise RewindError(past.unread[0].message)

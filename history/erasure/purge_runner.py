@@ -11,8 +11,8 @@ from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.vault_tasks import mark_expired
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.access import VaultRef
-from rewinddb.history.erasure.eraser import Eraser
 from rewinddb.history.erasure.member import PURGE_KEY, PURGES, MemberErasures, PurgeRequest
+from rewinddb.history.erasure.queue_holds import holding
 from rewinddb.history.erasure.request import ErasureJob
 from rewinddb.history.erasure.vault_jobs import PurgeVault
 from rewinddb.model.catalog import Catalog
@@ -29,10 +29,9 @@ POLL_S: Final = 0.1
 class PurgeRunner:
     """Call `tick` once per second. It completes a purge of which the job has ended, as after a failover."""
 
-    def __init__(self, server: ServerContext, backups: BackupService, eraser: Eraser, member: MemberErasures) -> None:
+    def __init__(self, server: ServerContext, backups: BackupService, member: MemberErasures) -> None:
         self._documents = server.documents
         self._backups = backups
-        self._eraser = eraser
         self._member = member
 
     async def purge_vaults(
@@ -46,7 +45,8 @@ class PurgeRunner:
         backups, vaults = self._backups, list(self._documents.all(VAULTS).values())
         if not vaults:
             return
-        async with self._eraser.holding(backups.task_queue, check=job.check_cancelled):  # tasks copy old backups
+        # Tasks copy old backups.
+        async with holding(backups.context, backups.task_queue, check=job.check_cancelled):
             job.row = replace(job.row, phase="taking a full backup")
             backup = await self._back_up(job, vaults, on_percent)
             job.row = replace(job.row, phase="deleting older history")

@@ -27,6 +27,7 @@ from rewinddb.history.erasure.local_purge import required_bytes
 from rewinddb.history.erasure.member import MemberErasures, MemberState
 from rewinddb.history.erasure.past_tables import PastTables
 from rewinddb.history.erasure.purge_runner import PurgeRunner
+from rewinddb.history.erasure.queue_holds import holding
 from rewinddb.history.erasure.related_tables import Coverage, Relation, TableGraph
 from rewinddb.history.erasure.report import Findings, joined_reports
 from rewinddb.history.erasure.request import ErasureJob, Remainder
@@ -131,7 +132,7 @@ class ErasureRunner:
             return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
         job.row = replace(job.row, phase="waiting for restores and undos")
         await self._wait_for_earlier_repairs(job)
-        async with self._eraser.holding(history.restore_queue, history.undo_queue, check=job.check_cancelled):
+        async with holding(self._backups.context, history.restore_queue, history.undo_queue, check=job.check_cancelled):
             _, named = await self._preview(job, past, parts, counted, lambda vault: True)  # they may have made copies
             if row.purge:
                 self._check_purge([])

@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING
 
 from rewinddb.backup.service.service import BackupService
 from rewinddb.history.erasure.delivery import ListDelivery
-from rewinddb.history.erasure.eraser import Eraser
 from rewinddb.history.erasure.local_purge import LocalPurge, PurgePorts
 from rewinddb.history.erasure.member import Branches, MemberErasures
 from rewinddb.history.erasure.purge_runner import PurgeRunner
@@ -20,6 +19,7 @@ from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobQueue
 from rewinddb.server.system_tables import SystemTable
 
 if TYPE_CHECKING:
+    from rewinddb.history.erasure.eraser import Eraser
     from rewinddb.history.erasure.runner import ErasureRunner
 
 
@@ -38,9 +38,9 @@ class ErasureService:
     ) -> None:
         self._server, self._backups, self._history = server, backups, history
         self.member = MemberErasures(server, LocalPurge(server, backups, ports), branches, close_snapshots)
-        self._eraser = Eraser(server, backups, history)
+        self._eraser = LateImport("erasure", self._import_eraser, backups.context.in_thread)
         self._delivery = ListDelivery(backups)
-        self._purges = PurgeRunner(server, backups, self._eraser, self.member)
+        self._purges = PurgeRunner(server, backups, self.member)
         self._selections: dict[str, RepairSelection] = {}  # of the jobs that have not started, by job ID
         self._runner = LateImport("erasure", self._import_runner, backups.context.in_thread)
         queue = JobQueue(
@@ -60,12 +60,19 @@ class ErasureService:
 
     async def inherit(self, erasures: Sequence[Erasure]) -> None:
         """Applies the erasures of a branch's server to the branch, and to its own branches. Raises RewindError."""
-        await self._eraser.inherit(erasures)
+        if erasures:
+            eraser = await self._eraser.load()
+            await eraser.inherit(erasures)
         await self.member.erase_in_branches()
 
     async def _run(self, job: Job[ErasureJob]) -> ErasureJob:
         runner = await self._runner.load()
         return await runner.run(job)
+
+    def _import_eraser(self) -> Eraser:
+        from rewinddb.history.erasure.eraser import Eraser
+
+        return Eraser(self._server, self._backups, self._history)
 
     def _import_runner(self) -> ErasureRunner:
         from rewinddb.history.erasure.runner import ErasureRunner
@@ -74,7 +81,7 @@ class ErasureService:
             self._server,
             self._backups,
             self._history,
-            eraser=self._eraser,
+            eraser=self._import_eraser(),
             member=self.member,
             delivery=self._delivery,
             purges=self._purges,

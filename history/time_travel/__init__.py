@@ -2,6 +2,7 @@
 
     r.table("orders").run(conn, at="-10m")
 
+    service                 the entry point, which loads the rest on first use
     cache                   the open points in time
     rows                    the rows at one of them, in one engine, with each table prepared on first scan
     lookups                 single rows of tables that are not rebuilt

@@ -17,11 +17,10 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypedDict
+from typing import Any, Final
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
-from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
@@ -32,14 +31,12 @@ from rewinddb.history.time_travel.rows import PointInTimeRows, SharedResult, ope
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, RewindError
-from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.context.env import Env, PastData
 from rewinddb.reql.context.responses import Fibers
-from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.views import ViewData
-from rewinddb.server.system_tables import Row, SystemTable
 
 MAX_OPEN_POINTS: Final = 12  # at most 8 for one user
 RESERVED_FOR_ADMIN: Final = 2
@@ -350,28 +347,3 @@ class TimeTravelCache:
             point.rows.close()
             if not point.jobs:  # otherwise a worker is writing there, and `_add_table` removes it
                 self.in_thread(remove_tree, point.folder)
-
-
-class RecoveryTargetRow(TypedDict):
-    """A row of `rethinkdb.recovery_targets`. Its `id` is the target."""
-
-    id: Any
-    log_index: int
-
-
-def create_time_travel(context: ServerContext, *, history: HistoryReader) -> TimeTravelCache:
-    """Builds a server's cache, and registers `recovery_targets`, whose `get(at)` resolves a target to a log index."""
-    cache = TimeTravelCache(
-        history,
-        folder=history.scratch_dir,
-        fibers=context.fibers,
-        in_thread=deferToThread,
-        now_s=monotonic_seconds,
-        now_ms=context.log_time.now_ms,
-    )
-
-    def row(env: Env, key: Any, identifier_format: str) -> Row:
-        return {**RecoveryTargetRow(id=key, log_index=cache.data(env, key).data.applied_index)}
-
-    context.system_tables.add(SystemTable("recovery_targets", lambda env, identifier_format: (), row=row, is_open=True))
-    return cache

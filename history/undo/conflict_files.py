@@ -110,7 +110,7 @@ class ConflictFiles:
             except ValueError as error:
                 raise ReqlOpFailedError(f"No conflict begins at offset {key[1]}; use `next` of a page.") from error
 
-        return SystemTable("undo_conflicts", lambda env, identifier_format: (), row=row, is_open=True)
+        return SystemTable("undo_conflicts", row=row, is_open=True)
 
 
 def _require_read(env: Env, table_uuids: Iterable[str]) -> None:

@@ -1,7 +1,4 @@
-"""Supervises the reverse replication worker on the leader, for as long as a rollback is possible.
-
-Every member keeps the log from the first entry that the source may lack, since any of them can become the leader.
-"""
+"""Supervises the reverse replication worker on the leader, for as long as a rollback is possible."""
 
 import logging
 from base64 import b64encode
@@ -203,11 +200,6 @@ class ReverseReplicationService:
         )
 
     # -- status
-
-    def keep_from(self) -> int | None:
-        """Returns the first log entry that the source may lack."""
-        state = ownership.reverse_state(self._documents.catalog())
-        return None if state is None else state.index + 1
 
     @property
     def error(self) -> str:

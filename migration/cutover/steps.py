@@ -18,6 +18,7 @@ from msgspec import UNSET, Struct, UnsetType
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from rewinddb.migration import CUTOVERS_TABLE
 from rewinddb.migration.cutover.checks import Problem, ProblemRow, blocking_message, format_names
 from rewinddb.migration.cutover.client_hold import ClientHold
 from rewinddb.migration.cutover.worker.inventory import Inventory
@@ -71,7 +72,7 @@ class CutoverJob(JobDocument, frozen=True, kw_only=True):
     not_recounted: dict[str, int] | UnsetType = UNSET
 
 
-CUTOVERS: Final = DocumentCollection("cut_overs", CutoverJob)
+CUTOVERS: Final = DocumentCollection(CUTOVERS_TABLE, CutoverJob)
 
 
 class CutoverContext(Struct, frozen=True, kw_only=True):

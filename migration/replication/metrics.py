@@ -1,17 +1,16 @@
 """Prometheus metrics of replication. Only the leader exports them, because stale values would look healthy."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from rewinddb.migration.replication.service import ReplicationService
-from rewinddb.migration.replication.status import IN_SYNC, REPLACED, REPLICATING, UNKNOWN
+from rewinddb.migration.replication.status import IN_SYNC, REPLACED, REPLICATING, UNKNOWN, SourceStatus
 
 
 class ReplicationCollector(Collector):
-    def __init__(self, service: ReplicationService) -> None:
-        self._service = service
+    def __init__(self, statuses: Callable[[], Iterable[SourceStatus]]) -> None:
+        self._statuses = statuses
 
     def collect(self) -> Iterator[Metric]:
         up = GaugeMetricFamily("rewinddb_source_up", "Whether the source is being replicated.", labels=["source"])
@@ -27,7 +26,7 @@ class ReplicationCollector(Collector):
         changes = CounterMetricFamily(
             "rewinddb_source_table_changes", "Changes received from the source.", labels=["db", "table"]
         )
-        for status in self._service.statuses():
+        for status in self._statuses():
             if status.state in (UNKNOWN, REPLACED):
                 continue
             up.add_metric([status.source.url], status.state == REPLICATING)

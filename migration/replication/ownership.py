@@ -11,7 +11,7 @@ FINISHED      This cluster owns the data permanently.
 from typing import Final
 
 from rewinddb.migration.cutover.worker.messages import Hooks, ReverseState
-from rewinddb.migration.replication.documents import ReplicaDocument, SourceDocument
+from rewinddb.migration.replication.documents import ReplicaDocument, SourceDocument, replicas
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.model.errors import RewindError
@@ -76,6 +76,12 @@ def reverse_state(catalog: Catalog) -> ReverseState | None:
     return REVERSE_STATES.get(catalog, REVERSE_STATE_KEY)
 
 
+def first_unreplicated_index(catalog: Catalog) -> int | None:
+    """Returns the first log entry that a replaced source may lack."""
+    state = reverse_state(catalog)
+    return None if state is None else state.index + 1
+
+
 def is_in_state(catalog: Catalog, *states: str, attempt: str | None = None) -> bool:
     document = ownership(catalog)
     return document is not None and document.state in states and attempt in (None, document.attempt)
@@ -94,6 +100,27 @@ def replaced_source(catalog: Catalog) -> SourceDocument | None:
     """Returns the source that this cluster has replaced, for as long as a rollback is possible."""
     document = ownership(catalog)
     return document.source if document is not None and document.state in (OWNED, ROLLING_BACK) else None
+
+
+def write_refusals(catalog: Catalog) -> dict[int | str, str]:
+    """Returns the error for a write to each table (by ID) and database (by UUID) that the migration protects."""
+    return read_only_reasons(catalog) | frozen_tables(catalog)
+
+
+def read_only_reasons(catalog: Catalog) -> dict[int | str, str]:
+    """Returns the error for a write to each replica (by ID) and to each database that has one (by UUID)."""
+    reasons: dict[int | str, str] = {}
+    for table in replicas(catalog).values():
+        database = catalog.databases_by_uuid[table.database]
+        reasons[table.table_id] = (
+            f"Table `{database.name}.{table.name}` is a live copy of another server's table and is read-only here. "
+            "Write to that server, or end replication with `rewinddb replicate --stop`."
+        )
+        reasons[database.uuid] = (
+            f"Database `{database.name}` contains a live copy of another server's table and cannot be changed here. "
+            "End replication first with `rewinddb replicate --stop`."
+        )
+    return reasons
 
 
 def frozen_tables(catalog: Catalog) -> dict[int | str, str]:

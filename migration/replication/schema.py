@@ -229,22 +229,6 @@ class SchemaSync:
             self.effects.append(REPLICATED_TABLES.put(self._catalog, schema.id, link))
 
 
-def read_only_reasons(catalog: Catalog) -> dict[int | str, str]:
-    """Returns the error for a write to each replica (by ID) and to each database that has one (by UUID)."""
-    reasons: dict[int | str, str] = {}
-    for table in replicas(catalog).values():
-        database = catalog.databases_by_uuid[table.database]
-        reasons[table.table_id] = (
-            f"Table `{database.name}.{table.name}` is a live copy of another server's table and is read-only here. "
-            "Write to that server, or end replication with `rewinddb replicate --stop`."
-        )
-        reasons[database.uuid] = (
-            f"Database `{database.name}` contains a live copy of another server's table and cannot be changed here. "
-            "End replication first with `rewinddb replicate --stop`."
-        )
-    return reasons
-
-
 def function_digest(function: str) -> str:
     """Identifies an index function or write hook of the source, given in base64."""
     return hashlib.sha256(b64decode(function)).hexdigest()

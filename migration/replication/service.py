@@ -24,10 +24,9 @@ from rewinddb.migration.replication.documents import (
 )
 from rewinddb.migration.replication.local_copy import Scan
 from rewinddb.migration.replication.logins import delegated_users
-from rewinddb.migration.replication.ownership import frozen_tables, is_owner
+from rewinddb.migration.replication.ownership import is_owner
 from rewinddb.migration.replication.replicated_table import ReplicatedTable, ReplicationProgress
 from rewinddb.migration.replication.replicator import LAGGING, ReplicaData, Replicator
-from rewinddb.migration.replication.schema import read_only_reasons
 from rewinddb.migration.replication.sources_table import sources_table
 from rewinddb.migration.replication.status import (
     CATCHING_UP,
@@ -158,11 +157,9 @@ class ReplicationService:
             replicator.end(reason)
         self._supervisor.stop(reason)
 
-    def protect(self) -> None:
-        """Makes exactly the replicas read-only. Call it whenever their documents or the ownership may have changed."""
-        catalog = self.data.catalog
-        self.data.admission.read_only = {**read_only_reasons(catalog), **frozen_tables(catalog)}
-        if self._replicator is not None and SOURCES.get(catalog, self._replicator.source.id) is None:
+    def stop_if_removed(self) -> None:
+        """Call it before the former replicas accept other writes."""
+        if self._replicator is not None and SOURCES.get(self.data.catalog, self._replicator.source.id) is None:
             self.stop("The source was removed.")
 
     def _select_source(self) -> SourceDocument | None:

@@ -13,10 +13,11 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_time_ms
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
 from rewinddb.dump.formats.archive_format import TableInfo, encode_info, parse_info
+from rewinddb.migration import REPLICA_STATES_TABLE
 from rewinddb.migration.replication.documents import Placement
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RowSource
-from rewinddb.migration.source_jobs.worker.messages import REPLICA_STATES, ReplicaState
+from rewinddb.migration.source_jobs.worker.messages import ReplicaState
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import GapPeriod, dumped_fields
 from rewinddb.model.text.formatting import format_time
@@ -45,7 +46,7 @@ class TableAtTarget:
 
 def replica_states(server: ConnectionParams, moment: str, selection: Selection) -> dict[str, ReplicaState]:
     """Returns the selected replicas by UUID. Raises ToolFailed."""
-    query = r.db(SYSTEM_DATABASE).table(REPLICA_STATES).get([moment, list(map(str, selection.names))])["tables"]
+    query = r.db(SYSTEM_DATABASE).table(REPLICA_STATES_TABLE).get([moment, list(map(str, selection.names))])["tables"]
     with closing(DriverSession(server)) as session:
         return {state.id: state for state in msgspec.convert(session.run("", query), list[ReplicaState])}
 

@@ -18,6 +18,7 @@ from rewinddb.history.computed_tables import computed_table
 from rewinddb.history.restore.request import RestoreJob, target_text
 from rewinddb.history.undo.conflict_files import ConflictFile
 from rewinddb.history.undo.request import UndoJob
+from rewinddb.migration import REPLICA_STATES_TABLE
 from rewinddb.migration.replication.documents import PAST_GAPS, SYNC_STATES, replicas
 from rewinddb.migration.replication.resumption import resumable_replication, resuming_effects
 from rewinddb.migration.replication.service import ReplicationService
@@ -56,7 +57,7 @@ class SourceJobs:
         )
         self._restores = LateImport("restores at the source", _import_restore, backups.context.in_thread)
         self._undos = LateImport("undo at the source", _import_undo, backups.context.in_thread)
-        server.system_tables.add(computed_table(messages.REPLICA_STATES, self._replica_states, is_open=True))
+        server.system_tables.add(computed_table(REPLICA_STATES_TABLE, self._replica_states, is_open=True))
         server.documents.queues.amend_success = self._amend_success
 
     @property
@@ -157,7 +158,7 @@ class SourceJobs:
         """
         is_pair = isinstance(key, list) and len(key) == 2 and isinstance(key[1], list)
         if not is_pair or not all(isinstance(name, str) for name in key[1]):
-            raise ReqlOpFailedError(f"A row of `{messages.REPLICA_STATES}` is read with get([recovery target, names]).")
+            raise ReqlOpFailedError(f"A row of `{REPLICA_STATES_TABLE}` is read with get([recovery target, names]).")
         request = messages.JudgeReplicas(to=target_text(key[0], self._history.now_ms()), names=key[1])
 
         async def judge() -> messages.ReplicaStates:

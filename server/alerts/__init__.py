@@ -1,5 +1,6 @@
 """Sends notifications about issues to Slack, PagerDuty, Alertmanager, webhooks and email.
 
+    startup         what every server has; it loads `sending`, which creates the service
     documents       targets and alerts as they are stored
     targets_table   the system table `alert_targets`
     state           when a lasting issue becomes an alert, and when that is resolved

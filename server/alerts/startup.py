@@ -1,87 +1,44 @@
-"""Creates a server's alert service, and decides which alerts this server sends."""
+"""A server's alerts. It always records destructive queries, but loads what sends alerts only if it has a target."""
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
 
-from rewinddb.model.clocks import MonotonicClock
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.alerts.accidents import AccidentReporter, IsRecoverable
-from rewinddb.server.alerts.delivery import send
-from rewinddb.server.alerts.documents import TARGETS
-from rewinddb.server.alerts.messages import AlertSource
-from rewinddb.server.alerts.service import SUBJECT, AlertService, Duty
-from rewinddb.server.alerts.state import AlertDelays
-from rewinddb.server.alerts.store import AlertStore
-from rewinddb.server.alerts.targets_table import targets_table
-from rewinddb.server.alerts.watchdog import LoopWatchdog
-from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.alerts.documents import ALERTS, TARGETS
 from rewinddb.server.context import ServerContext
-from rewinddb.server.host.work_threads import in_daemon_thread
-from rewinddb.server.monitoring.health_issues import MEMBER_STALLED
-from rewinddb.server.monitoring.issues import LEADERLESS
-from rewinddb.server.monitoring.leader_issues import share_leader_issues
-
-KNOWN_WITHOUT_LEADER: Final = frozenset({LEADERLESS, MEMBER_STALLED, "disk_full"})
-"""The issues that are sent without a leader: its absence, and the likely causes."""
+from rewinddb.server.on_demand import OnDemand
+from rewinddb.server.system_tables import SystemTable
 
 
-def start_alerting(
-    context: ServerContext,
-    is_recoverable: IsRecoverable,
-    seconds: MonotonicClock = monotonic_seconds,
-    has_watchdog: bool = True,
-) -> Callable[[], None]:
-    """Adds the table `alert_targets` and returns a function to call once per second."""
-    cluster, directory, settings = context.cluster, context.directory, context.settings.alerts
-    documents, soon = context.documents, context.reactor.callFromThread
-    delays = AlertDelays(settings.begin_after_ms / 1000, settings.end_after_ms / 1000)
+class Alerts:
+    """Adds the table `alert_targets`. Call `tick` once per second."""
 
-    def source() -> AlertSource:
-        return AlertSource(cluster.name, cluster.cluster_id)
+    def __init__(self, context: ServerContext, is_recoverable: IsRecoverable) -> None:
+        self._context = context
+        self._has_unrecorded = context.directory.alert_state not in ("", "{}")
+        self._accidents = AccidentReporter(
+            context.replica.destructive, context.documents, context.propose, is_recoverable, monotonic_seconds
+        )
+        self._sending = sending = OnDemand(context, "alerts", partial(_import_sending, context), self._is_in_use)
+        sending.declare(
+            SystemTable(TARGETS.name, key="name", changes_catalog=True, admin_only=True, is_leader_only=True)
+        )
+        sending.open()
+        self.begin, self.issues = sending.start_if_in_use, sending.issues
 
-    store = AlertStore(
-        documents,
-        directory.alert_state,
-        lambda text: in_daemon_thread(soon, "alert state", partial(directory.store_alert_state, text)),
-        cluster.cluster_id,
-        seconds,
-    )
-    service = AlertService(
-        store,
-        duty=partial(_duty, cluster),
-        current_issues=lambda: context.issues.current(context.machine.catalog),
-        targets=lambda: documents.all(TARGETS),
-        source=source,
-        send=lambda *message: in_daemon_thread(soon, "alert", partial(send, *message)),
-        seconds=seconds,
-        now_ms=documents.now_ms,
-        delays=delays,
-    )
-    watchdog = LoopWatchdog(
-        cluster.me.server_id, delays.begin_after_s, soon, send, lambda one: store.update({one.id: one})
-    )
-    context.system_tables.add(targets_table(service))
-    context.issues.add(share_leader_issues(SUBJECT, service.issues, cluster, context.shared_status))
-    accidents = AccidentReporter(context.replica.destructive, documents, context.propose, is_recoverable, seconds)
+    def _is_in_use(self) -> bool:
+        catalog = self._context.machine.catalog
+        return self._has_unrecorded or bool(catalog.documents(TARGETS.name) or catalog.documents(ALERTS.name))
 
-    def watch() -> None:
-        if has_watchdog:
-            watchdog.watch(service.enabled_targets(), source())
-
-    def tick() -> None:
-        accidents.tick()
-        store.tick()
-        service.tick()
-        watch()
-
-    watch()  # an earlier task of the first tick may already block
-    return tick
+    def tick(self) -> None:
+        self._accidents.tick()
+        self._sending.tick()
+        if tick := self._sending.service:
+            tick()
 
 
-def _duty(cluster: Cluster) -> Duty:
-    """The leader sends the alerts, even if it cannot commit. Without one, the connected member with the lowest ID."""
-    if cluster.leader_id is not None:
-        return Duty(is_leader=cluster.leader_id == cluster.member_id)
-    is_lowest = all(cluster.member_id < other for other in cluster.linked_members(cluster.member_id) or ())
-    return Duty(fires=KNOWN_WITHOUT_LEADER if is_lowest else (), knows=KNOWN_WITHOUT_LEADER)
+def _import_sending(context: ServerContext) -> Callable[[], Callable[[], None]]:
+    from rewinddb.server.alerts.sending import start_sending
+
+    return partial(start_sending, context)

@@ -513,6 +513,8 @@ class JobQueue[JobT: JobDocument]:
         """Runs a job that the log has as running, and returns its final document."""
         job.is_stored = True
         try:
+            if (prepare := self.documents.queues.prepare) is not None:
+                await prepare()
             job.check_cancelled()  # while that write was in flight, there was no work to interrupt yet
             row = await work(job)
             job.check_cancelled()

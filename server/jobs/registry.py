@@ -1,6 +1,6 @@
 """The job queues of a server. A queue adds itself, so that the assembly need not know the kinds of jobs."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 
@@ -13,10 +13,16 @@ class Queue(Protocol):
 
 
 class QueueRegistry(dict[str, Queue]):
-    """The queues by the name of their collection. `amend_success` may add to the document of each successful job."""
+    """The queues by the name of their collection.
+
+    Attributes:
+        prepare: Awaited before the work of each job, which fails if this does.
+        amend_success: May add to the document of each successful job.
+    """
 
     def __init__(self) -> None:
         super().__init__()
+        self.prepare: Callable[[], Awaitable[None]] | None = None
         self.amend_success: Callable[[Any], Any] = lambda row: row
 
     def tick(self) -> None:

@@ -6,6 +6,8 @@ Adding a table takes one `SystemTable` and no other change.
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
@@ -26,7 +28,7 @@ from rewinddb.server.system_tables.server_info import (
     single_server,
 )
 from rewinddb.server.system_tables.servers import cluster_config_table, server_config_table, server_status_table
-from rewinddb.server.system_tables.table import RowChange, SystemTable, SystemTableSource
+from rewinddb.server.system_tables.table import RowChange, SystemTable, SystemTableSource, refuse_writes
 from rewinddb.server.system_tables.table_config import TableConfigTable, table_config_row
 from rewinddb.server.system_tables.table_status import has_leader, table_status_row, table_status_table
 from rewinddb.server.system_tables.users import MakeCredential, credentials_table, derive_inline, users_table
@@ -47,6 +49,7 @@ class SystemTables:
         self._registry = registry = ServerRegistry(server_info, list_servers)
         self._tables: dict[str, SystemTable] = {}
         self._names: dict[str, str] = {}  # by UUID
+        self._placeholders: dict[str, Callable[[Env], None]] = {}  # by name: what to call before a query uses one
         self._make_credential = make_credential
         self.guarded_address = ""  # one that other machines can reach, so that `admin` must keep a password
         self.on_password: Callable[[Credential, str], None] | None = None  # called before a new password is committed
@@ -83,9 +86,33 @@ class SystemTables:
 
     def add(self, *tables: SystemTable) -> None:
         for table in tables:
-            assert table.name not in self._tables, f"the system table {table.name} is there twice"
+            if self._placeholders.pop(table.name, None) is None:
+                assert table.name not in self._tables, f"the system table {table.name} is there twice"
+            else:
+                functions = {"rows": table.rows, "row": table.row, "write": table.write}
+                assert replace(self._tables[table.name], **functions) == table, f"{table.name} was declared otherwise"
             self._tables[table.name] = table
             self._names[table.uuid] = table.name
+
+    def add_placeholder(
+        self, table: SystemTable, before_use: Callable[[Env], None], *, before_write: Callable[[Env], None]
+    ) -> None:
+        """Adds an empty table, which `add` later replaces by one with the same properties.
+
+        `before_use` may wait for that, and `before_write` must. A changefeed on the placeholder then shows the rows of
+        its replacement.
+        """
+        name = table.name
+
+        def rows(env: Env, identifier_format: str) -> Iterable[Row]:
+            return () if name in self._placeholders else self._tables[name].rows(env, identifier_format)
+
+        def write(change: RowChange) -> Row | None:
+            before_write(change.env)
+            return (self._tables[name].write or refuse_writes(name))(change)
+
+        self.add(replace(table, rows=rows, write=write))
+        self._placeholders[name] = before_use
 
     def names(self) -> list[str]:
         """The tables that `table_list` shows."""
@@ -108,6 +135,8 @@ class SystemTables:
     def source(self, env: Env, name: str, identifier_format: str) -> SystemTableSource | None:
         if "at" in env.options:
             raise ReqlOpFailedError("The tables of database `rethinkdb` have no history: run this query without `at`.")
+        if before_use := self._placeholders.get(name):
+            before_use(env)
         table = self._tables.get(name)
         if table is None:
             return None

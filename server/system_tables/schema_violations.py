@@ -38,7 +38,7 @@ def schema_violations_table() -> SystemTable:
         problems = [{"problem": one.problem, "rows": one.rows, "keys": one.keys} for one in found.problems]
         return {"id": key, "checked": found.checked, "rows": found.rows, "problems": problems}
 
-    return SystemTable("schema_violations", lambda env, identifier_format: (), row=row, is_open=True)
+    return SystemTable("schema_violations", row=row, is_open=True)
 
 
 def _parse_key(env: Env, key: Any) -> tuple[Table, str]:

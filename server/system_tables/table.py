@@ -128,7 +128,7 @@ class SystemTable(Struct, frozen=True):
     """
 
     name: str
-    rows: ListRows
+    rows: ListRows = lambda env, identifier_format: ()
     row: GetRow | None = None
     write: WriteRow | None = None
     key: str = "id"

@@ -6,13 +6,19 @@ import sys
 LATE = (
     "prometheus_client",
     "rewinddb.branches.diff.comparison",
+    "rewinddb.history.erasure.eraser",
     "rewinddb.history.erasure.runner",
     "rewinddb.history.queries.undo_targets",
     "rewinddb.history.queries.write_search",
     "rewinddb.history.restore.restore_runner",
+    "rewinddb.history.time_travel.cache",
+    "rewinddb.history.time_travel.rebuild_jobs",
     "rewinddb.history.undo.undo_runner",
-    "rewinddb.migration.source_jobs.restore",
-    "rewinddb.migration.source_jobs.undo",
+    "rewinddb.migration.cutover.steps",
+    "rewinddb.migration.replication.replicator",
+    "rewinddb.migration.source_jobs.service",
+    "rewinddb.migration.upstream.relayed_connection",
+    "rewinddb.server.alerts.delivery",
 )
 PROGRAM = """
 import importlib.util, sys

@@ -30,7 +30,7 @@ from rewinddb.history.queries.diff import DiffReport
 from rewinddb.history.queries.restore_jobs import DocumentHistory
 from rewinddb.history.queries.write_search import WritesReport
 from rewinddb.history.restore.request import RestoreJob
-from rewinddb.history.time_travel.cache import RecoveryTargetRow
+from rewinddb.history.time_travel.service import RecoveryTargetRow
 from rewinddb.history.undo.conflict_files import ConflictPage
 from rewinddb.history.undo.request import UndoJob
 from rewinddb.migration.cutover.steps import CutoverJob

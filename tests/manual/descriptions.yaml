@@ -97,6 +97,7 @@ issues:
   disk_low: "A server's disk is so full that its [history will be deleted](sizing.md#when-the-disk-fills)"
   disk_nearly_full: A server's disk is nearly full
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
+  feature_not_loaded: A server cannot load the code for alerts or a migration, as after a package upgrade. Restart it
   frequent_elections: "The cluster has [lost its leader](troubleshooting.md#a-member-is-slow-or-stalled) five times in five minutes"
   log_write_error: "A server cannot write its [server log](monitoring.md#when-the-log-stalls), or drops lines because nothing reads it"
   member_not_in_peers: "A member is [missing from `--peers`](deployment.md#from-five-servers-to-three)"

@@ -4,7 +4,7 @@ Only the server can write to the log, and knows whether a cutover has begun. So 
 worker sends an event that describes the step, and waits for `Proceed`.
 """
 
-from typing import Any, Final
+from typing import Any
 
 from msgspec import Struct
 
@@ -18,8 +18,6 @@ from rewinddb.migration.source_jobs.undo_journal import JournalRow
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.messages import Command, Event, SimpleRequest
 from rewinddb.server.jobs.pipe import WorkerPipe
-
-REPLICA_STATES: Final = "replica_states"  # a system table
 
 
 class SourceAccess(Struct, frozen=True, kw_only=True):
@@ -68,7 +66,7 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
 
 
 class ReplicaStates(Struct, frozen=True):
-    """A row of REPLICA_STATES."""
+    """A row of the system table `replica_states`."""
 
     tables: list[ReplicaState]
 

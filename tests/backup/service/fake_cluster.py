@@ -14,7 +14,8 @@ from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER
 from rewinddb.consensus.releases import MEMBER_FEATURES
-from rewinddb.server.alerts.startup import start_alerting
+from rewinddb.server.alerts.accidents import AccidentReporter
+from rewinddb.server.alerts.sending import start_sending
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import LocalMember, Member
 from rewinddb.server.cluster.progress import Progress
@@ -144,10 +145,19 @@ class FakeMember(FakeServer):
             system_tables=self.system,
             issues=self.issues,
             documents=self.service.documents,
-            replica=self.data,
-            propose=self._propose_late,
         )
-        self.send_alerts = start_alerting(context, self.service.is_recoverable, self.clock.seconds, has_watchdog=False)
+        self._send = start_sending(context, self.clock.seconds, has_watchdog=False)
+        self._accidents = AccidentReporter(
+            self.data.destructive,
+            context.documents,
+            self._propose_late,
+            self.service.is_recoverable,
+            self.clock.seconds,
+        )
+
+    def send_alerts(self) -> None:
+        self._accidents.tick()
+        self._send()
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
         self._members.turn(wait_s, step_s)

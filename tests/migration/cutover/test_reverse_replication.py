@@ -12,7 +12,13 @@ from rewinddb.migration.cutover.reverse_replication import (
     ReverseReplicationService,
 )
 from rewinddb.migration.cutover.worker.messages import AddPasswords, Applied, Audit, Connect, ReverseState, StateSaved
-from rewinddb.migration.replication.ownership import OWNED, OWNERSHIP, UNBLOCKING, reverse_state
+from rewinddb.migration.replication.ownership import (
+    OWNED,
+    OWNERSHIP,
+    UNBLOCKING,
+    first_unreplicated_index,
+    reverse_state,
+)
 from rewinddb.model.documents import put_effect
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
@@ -63,7 +69,7 @@ def test_state_is_acknowledged_once_saved():
     leader.tick(SAVE_INTERVAL_S)
     leader.apply_all()
 
-    assert (worker.commands, worker.kills, leader.service.keep_from()) == ([StateSaved(), Audit()], [], 6)
+    assert (worker.commands, worker.kills, first_unreplicated_index(leader.catalog)) == ([StateSaved(), Audit()], [], 6)
 
 
 def test_failed_save_restarts_worker_from_saved_state():

@@ -30,10 +30,10 @@ from rewinddb.migration.replication.ownership import (
     is_held,
     is_owner,
     ownership,
+    read_only_reasons,
     reverse_state,
 )
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
-from rewinddb.migration.replication.schema import read_only_reasons
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum

@@ -3,6 +3,7 @@
 import pytest
 from rethinkdb import r
 
+from rewinddb.migration.replication.ownership import write_refusals
 from rewinddb.migration.replication.service import ReplicationService
 from rewinddb.migration.replication.sources_table import sources_table
 from rewinddb.migration.replication.worker.messages import Delays
@@ -37,9 +38,13 @@ class Replica(FakeServer):
         )
         self.replication.delays = Delays(absence_s=1.0)
         self.system.add(sources_table(self.replication.statuses, documents.now_ms))
-        self.machine.on_catalog = lambda effect: self.replication.protect()
+        self.machine.on_catalog = self._protect
         row = {"id": "main", "url": f"rethinkdb://127.0.0.1:{source.port}", **fields}
         assert self.ask(SYSTEM.table("sources").insert(row))["inserted"] == 1
+
+    def _protect(self, effect):
+        self.data.admission.read_only = write_refusals(self.data.catalog)
+        self.replication.stop_if_removed()
 
     def turn(self, wait_s=0.01):
         super().turn(wait_s)

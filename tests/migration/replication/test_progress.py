@@ -91,7 +91,7 @@ def test_table_issues_are_capped():
 def test_only_leader_exports_metrics():
     registry = CollectorRegistry()
     rows = [status(a=None)]
-    registry.register(ReplicationCollector(SimpleNamespace(statuses=lambda: rows)))
+    registry.register(ReplicationCollector(lambda: rows))
     text = generate_latest(registry).decode()
     assert 'rewinddb_source_up{source="rethinkdb://db1"} 1.0' in text
     assert 'rewinddb_source_table_in_step{db="shop",table="a"} 1.0' in text

@@ -6,7 +6,8 @@ from itertools import count
 import pytest
 
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES, stop_replication_effects
-from rewinddb.migration.replication.schema import SchemaSync, SourceIdentityChanged, read_only_reasons
+from rewinddb.migration.replication.ownership import read_only_reasons
+from rewinddb.migration.replication.schema import SchemaSync, SourceIdentityChanged
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableRef, TableSchema
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, Expiry, Unique, constraints_of
