@@ -36,6 +36,7 @@ PRELOADED = (
     "rewinddb.backup.service.metrics",
     "rewinddb.history.restore.restore_runner",
     "rewinddb.history.tables",
+    "rewinddb.history.time_travel.cache",
     "rewinddb.history.undo.undo_runner",
     "rewinddb.server.monitoring.server_metrics",
     "rewinddb.proxy.web.http",
