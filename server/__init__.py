@@ -1,3 +1,3 @@
 """The services that all features use: replicated data, system tables, jobs, membership and monitoring."""
 
-VERSION = "0.11.0"  # also the package's version: pyproject.toml reads it from here
+VERSION = "0.12.0"  # also the package's version: pyproject.toml reads it from here

@@ -31,6 +31,7 @@ def run_tasks(server: MeasuredServer, rows: int, seed: int) -> Tasks:
     keys = [order(number)["id"] for number in rng.sample(range(rows), min(rows, 500))]
     yield from _load(server, rows, rng)
     yield from _traffic(server, keys, rng)
+    yield from _repeated_scans(server, keys, rng)
     yield from _documents(server, rng)
     yield from _accident(server, keys)
     yield from _copies(server, keys)
@@ -82,6 +83,17 @@ def _traffic(server: MeasuredServer, keys: list[str], rng: random.Random) -> Tas
     copies = ORDERS.filter(r.row["total"] <= 100).merge(lambda row: {"id": row["id"] + "-copy"})
     yield "insert into an indexed table", ORDERS.insert(copies).run(conn)
     yield "scans of its indexes", [ORDERS.order_by(index=name).count().run(conn) for name in (*INDEXES, "coupon")]
+
+
+def _repeated_scans(server: MeasuredServer, keys: list[str], rng: random.Random) -> Tasks:
+    """Scans of the same fields, between writes of them."""
+    conn, rated = server.conn, ORDERS.filter(r.row["rating"] > 0)
+    for turn in ("first", "second", "third"):
+        ORDERS.get_all(*rng.sample(keys, 50)).update({"rating": r.literal(rng.choice(ODD_VALUES))}).run(conn)
+        yield f"{turn} `group`", ORDERS.group("rating").sum("total").ungroup().run(conn)
+        yield f"{turn} `order_by`", rated.order_by("rating", "id").limit(20)["id"].run(conn)
+    yield "update of a filter", rated.update({"rating": 0}).run(conn)
+    yield "that filter again", rated.count().run(conn)
 
 
 def _documents(server: MeasuredServer, rng: random.Random) -> Tasks:
