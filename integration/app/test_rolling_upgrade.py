@@ -140,6 +140,8 @@ def test_older_release_is_refused_with_advice_that_works(tmp_path, commit):
         leader = cluster.grow(3).leader()
         conn, upgraded = leader.connect(), cluster.followers()[0]
         r.table_create("t").run(conn)
+        follower = upgraded.connect()
+        wait_until(lambda: "t" in r.table_list().run(follower, read_mode="outdated"), "the table on the follower")
         assert upgraded.process.stop() == 0
         upgraded.start(command=COMMAND)
         for member in cluster.members:
