@@ -64,7 +64,8 @@ def test_drop_in_image_passes_a_health_check_and_warns_of_a_vault_in_its_own_fil
     warning = "The vault main is in the container's own files, and will be deleted with the container. Mount a volume"
     assert warning in container("rewinddb", "vault", "add", "main", "file:///var/tmp/backups")
     container("rewinddb", "backup")
-    assert f"Warning: {warning}" in container("rewinddb", "status")
+    status = container.attempt("rewinddb", "status")
+    assert status.returncode == 1 and f"Critical: {warning}" in status.stdout + status.stderr
     assert_orphans_are_reaped(container)
     container.remove()
 
