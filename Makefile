@@ -101,7 +101,7 @@ clean:
 
 # Links to the interpreter are resolved, because a service cannot follow one in a home directory.
 $(VENV)/bin/python:
-	@$(PYTHON) -c "import venv" || { echo "RewindDB needs Python $(PYTHON_VERSION), and $(PYTHON) does not run."; \
+	@$(PYTHON) -c "import venv, compression.zstd" || { echo "RewindDB needs Python $(PYTHON_VERSION) with zstd, and $(PYTHON) does not run or lacks it."; \
 		echo "Install it with your system's package manager, or install uv, which supplies it."; \
 		echo "If it is not on the PATH, name it: make PYTHON=/path/to/python3"; exit 1; }
 	@echo "Making the environment in $(VENV) with $(PYTHON) ..."

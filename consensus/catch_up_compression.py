@@ -4,11 +4,11 @@ A member works off its backlog with what the writes leave of its link. If they t
 19 minutes. With entries of half the size, it takes less than one.
 """
 
+from compression import zstd
 from typing import Final
 
-import zstandard
-
 from rewinddb.consensus.link_protocol import Channel, LinkBroken
+from rewinddb.model.zstd_frames import decompress_frame
 
 LEVEL: Final = 1
 MIN_MESSAGE_BYTES: Final = 4 << 10
@@ -30,7 +30,7 @@ class CatchUpCompressor:
             self._second, self._spent_bytes = int(now_s), 0
         if self._spent_bytes < MAX_BYTES_PER_S and MIN_MESSAGE_BYTES <= len(message) <= MAX_MESSAGE_BYTES:
             self._spent_bytes += len(message)
-            if len(compressed := zstandard.compress(message, LEVEL)) < len(message):
+            if len(compressed := zstd.compress(message, LEVEL)) < len(message):
                 return Channel.COMPRESSED_RAFT, compressed
         return Channel.RAFT, message
 
@@ -38,8 +38,6 @@ class CatchUpCompressor:
 def decompress(payload: bytes) -> bytes:
     """Returns the encoded message in a frame of `Channel.COMPRESSED_RAFT`. Raises `LinkBroken`."""
     try:
-        if not 0 < (size := zstandard.frame_content_size(payload)) <= MAX_MESSAGE_BYTES:
-            raise LinkBroken(f"Received a compressed message of {size} bytes; the limit is {MAX_MESSAGE_BYTES}.")
-        return zstandard.decompress(payload)
-    except zstandard.ZstdError as error:
+        return decompress_frame(payload, MAX_MESSAGE_BYTES)
+    except zstd.ZstdError as error:
         raise LinkBroken(f"Received a message that cannot be decompressed: {error}.") from error

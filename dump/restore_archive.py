@@ -13,13 +13,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
+from compression import zstd
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import IO, cast
-
-import zstandard
 
 from rewinddb.dump.accounts import restore_accounts
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
@@ -379,7 +378,7 @@ class _ArchiveRestore:
 
     def _load_spooled_tables(self) -> None:
         for path, spool in self._spooled_tables.values():
-            self._load(path, zstandard.ZstdDecompressor().stream_reader(spool).read)
+            self._load(path, zstd.ZstdFile(spool).read)
             spool.close()
 
     def _load(self, path: ArchivePath, read: Callable[[int], bytes]) -> None:
@@ -459,9 +458,8 @@ class _ArchiveRestore:
 def _spool(member: TarMember, temp_dir: str | None) -> IO[bytes]:
     """Buffers a member's data, compressed, in memory or an unnamed file."""
     spool: IO[bytes] = tempfile.SpooledTemporaryFile(SPOOL_BYTES, dir=temp_dir)  # noqa: SIM115 (closed when it is read)
-    compress = zstandard.ZstdCompressor(level=1).compressobj()
-    while chunk := member.read(_READ_BYTES):
-        spool.write(compress.compress(chunk))
-    spool.write(compress.flush())
+    with zstd.ZstdFile(spool, "w", level=1) as compressing:
+        while chunk := member.read(_READ_BYTES):
+            compressing.write(chunk)
     spool.seek(0)
     return spool

@@ -17,10 +17,10 @@ import lzma
 import struct
 import zlib
 from collections.abc import Callable
+from compression import zstd
 from functools import partial
 from typing import IO, cast
 
-import zstandard
 from zlib_ng import zlib_ng
 
 from rewinddb.dump.formats.file_types import SNIFF_BYTES, detect_compression, reject_unsupported_type
@@ -30,9 +30,10 @@ TRUNCATED_HINT = "Copy or download it again; --keep-partial keeps the rows that 
 GZ_LEVEL, ZST_LEVEL = 6, 3
 _MAX_STORED_BLOCK = 0xFFFF
 _MAX_LZMA_MEMORY = 256 << 20
-_MAX_ZST_WINDOW = 128 << 20
-_ZST_INPUT_BYTES = 1 << 10  # expands to at most 32 MiB
+_MAX_ZST_WINDOW_LOG = 27
 _READ_BYTES = 1 << 18
+
+_NewDecompressor = Callable[[], lzma.LZMADecompressor | bz2.BZ2Decompressor | zstd.ZstdDecompressor]
 
 
 class Codec:
@@ -84,7 +85,8 @@ class ZstCodec(Codec):
         self.level = ZST_LEVEL if level is None else level
 
     def compress(self, data: bytes) -> bytes:
-        return zstandard.ZstdCompressor(level=self.level, write_checksum=True).compress(data)
+        parameter = zstd.CompressionParameter
+        return zstd.compress(data, options={parameter.compression_level: self.level, parameter.checksum_flag: 1})
 
     def stored(self, data: bytes) -> bytes:
         """Builds a frame of raw blocks: magic, a single segment with an 8-byte size, blocks of at most 128 KiB."""
@@ -136,10 +138,13 @@ def open_decompressed(raw: IO[bytes], name: str = "The archive", *, is_archive: 
 def _decompressing_reader(raw: IO[bytes], compression: str) -> io.BufferedIOBase:
     if compression == "gz":
         return gzip.GzipFile(fileobj=raw)  # that of zlib-ng discards its last buffer if the file is truncated
-    if compression == "zst":
-        return io.BufferedReader(_ZstReader(raw), _READ_BYTES)
-    new_xz = partial(lzma.LZMADecompressor, format=lzma.FORMAT_XZ, memlimit=_MAX_LZMA_MEMORY)
-    return io.BufferedReader(_StreamsReader(raw, new_xz if compression == "xz" else bz2.BZ2Decompressor), _READ_BYTES)
+    window_limit: dict[int, int] = {zstd.DecompressionParameter.window_log_max: _MAX_ZST_WINDOW_LOG}
+    decompressors: dict[str, _NewDecompressor] = {
+        "bz2": bz2.BZ2Decompressor,
+        "xz": partial(lzma.LZMADecompressor, format=lzma.FORMAT_XZ, memlimit=_MAX_LZMA_MEMORY),
+        "zst": partial(zstd.ZstdDecompressor, options=window_limit),
+    }
+    return io.BufferedReader(_StreamsReader(raw, decompressors[compression]), _READ_BYTES)
 
 
 class CountingReader:
@@ -173,9 +178,9 @@ class _PrefixedReader(io.RawIOBase):
 
 
 class _StreamsReader(io.RawIOBase):
-    """Reads the streams of an xz or bz2 file. `LZMAFile` and `BZ2File` take a damaged later stream for the end."""
+    """Reads the streams of an xz, bz2 or zst file. `LZMAFile` and `BZ2File` take a damaged later stream for the end."""
 
-    def __init__(self, raw: IO[bytes], new: Callable[[], lzma.LZMADecompressor | bz2.BZ2Decompressor]) -> None:
+    def __init__(self, raw: IO[bytes], new: _NewDecompressor) -> None:
         self._raw = raw
         self._new = new
         self._stream = new()
@@ -198,33 +203,6 @@ class _StreamsReader(io.RawIOBase):
                 if not source:
                     raise EOFError("the stream ends too early")
             data = self._stream.decompress(source, max_length=len(buffer))
-        buffer[: len(data)] = data
-        return len(data)
-
-
-class _ZstReader(io.RawIOBase):
-    """A zstd reader that detects truncation, which zstandard's `stream_reader` treats as end of file."""
-
-    def __init__(self, raw: IO[bytes]) -> None:
-        self._raw = raw
-        self._decompressor = zstandard.ZstdDecompressor(max_window_size=_MAX_ZST_WINDOW)
-        self._frame = self._decompressor.decompressobj()
-        self._ready = memoryview(b"")
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]
-        while not self._ready:
-            source = self._frame.unused_data or self._raw.read(_ZST_INPUT_BYTES)
-            if self._frame.eof:
-                if not source:
-                    return 0
-                self._frame = self._decompressor.decompressobj()
-            elif not source:
-                raise EOFError("the zst stream ends too early")
-            self._ready = memoryview(self._frame.decompress(source))
-        data, self._ready = self._ready[: len(buffer)], self._ready[len(buffer) :]
         buffer[: len(data)] = data
         return len(data)
 
@@ -253,16 +231,17 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
             while left and self._error is None and (part := self._stream.read1(left)):
                 parts.append(part)
                 left -= len(part)
-        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
+        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError, MemoryError) as error:
             self._error = error
         if self._error is not None and 0 < left == size:
             raise self._translated(self._error) from self._error
         return b"".join(filter(None, parts))
 
     def _translated(self, error: Exception) -> UnfitArchive:
-        if isinstance(error, zstandard.ZstdError) and "too much memory" in str(error):
+        if isinstance(error, zstd.ZstdError) and "too much memory" in str(error):
+            limit_mib = 2**_MAX_ZST_WINDOW_LOG >> 20
             return UnfitArchive(
-                f"{self._name} needs too much memory: it has a window of more than {_MAX_ZST_WINDOW >> 20} MiB.",
+                f"{self._name} needs too much memory: it has a window of more than {limit_mib} MiB.",
                 "Unpack it first, with `zstd -d --long=31`.",
             )
         return UnfitArchive(f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT)

@@ -1,11 +1,10 @@
 """Searches data directories and vaults for bytes, after undoing every encoding that could hide them."""
 
 import os
+from compression import zstd
 from contextlib import nullcontext, suppress
 from functools import lru_cache
 from pathlib import Path
-
-import zstandard
 
 from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vaults.format.sealing import MAGIC, Keyring, unseal
@@ -49,8 +48,8 @@ def _with_frames(text):
     yield text
     at = text.find(ZSTD_MAGIC)
     while at >= 0:
-        with suppress(zstandard.ZstdError):
-            yield from _with_frames(zstandard.ZstdDecompressor().decompressobj().decompress(text[at:]))
+        with suppress(zstd.ZstdError):
+            yield from _with_frames(zstd.ZstdDecompressor().decompress(text[at:]))
         at = text.find(ZSTD_MAGIC, at + 1)
 
 

@@ -4,14 +4,16 @@ The format is a Zstandard frame, with its content size, of MessagePack [[key, ..
 checked against a limit before decompression.
 """
 
+import io
+from compression import zstd
 from typing import Final
 
 import msgpack
 import msgspec
-import zstandard
 
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.model.zstd_frames import decompress_frame
 
 MAX_UNPACKED_BYTES: Final = 256 << 20  # a single row may be as large as a query (128 MB)
 KEYS_READ_BYTES: Final = 64 << 10
@@ -32,12 +34,12 @@ def unpack_rows(packed: bytes) -> tuple[list[bytes], list[bytes]]:
 
 def unpack_keys(packed: bytes) -> list[bytes]:
     """Decompresses only the start of the frame, which has the keys. The rows are not checked. Raises Corrupt."""
-    frame = zstandard.ZstdDecompressor().stream_reader(packed)
+    frame = zstd.ZstdFile(io.BytesIO(packed))
     items = msgpack.Unpacker(frame, read_size=KEYS_READ_BYTES, max_buffer_size=MAX_UNPACKED_BYTES)
     try:
         items.read_array_header()
         return msgspec.convert(items.unpack(), list[bytes], builtin_types=[bytes])
-    except (zstandard.ZstdError, msgpack.UnpackException, ValueError, *UNDECODABLE) as error:
+    except (zstd.ZstdError, EOFError, msgpack.UnpackException, ValueError, *UNDECODABLE) as error:
         raise Corrupt(f"{len(packed)} bytes are not valid packed rows: {error!r}") from error
 
 
@@ -48,17 +50,14 @@ def encode_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
 
 def compress_rows(plain: bytes) -> bytes:
     """Compresses the output of `encode_rows`."""
-    return zstandard.ZstdCompressor(level=PACK_LEVEL).compress(plain)
+    return zstd.compress(plain, PACK_LEVEL)
 
 
 def decompress_rows(packed: bytes) -> bytes:
     """Decompresses a frame. Raises Corrupt."""
     try:
-        size = zstandard.frame_content_size(packed)
-        if not 0 < size <= MAX_UNPACKED_BYTES:
-            raise Corrupt(f"packed rows would unpack to {size} bytes; the limit is {MAX_UNPACKED_BYTES}")
-        return zstandard.ZstdDecompressor().decompress(packed)
-    except zstandard.ZstdError as error:
+        return decompress_frame(packed, MAX_UNPACKED_BYTES)
+    except zstd.ZstdError as error:
         raise Corrupt(f"{len(packed)} bytes are not valid packed rows: {error}") from error
 
 

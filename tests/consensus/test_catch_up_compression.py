@@ -1,9 +1,9 @@
 """The log of a lagging member arrives unchanged, and is compressed only for a member that can read that."""
 
 import random
+from compression import zstd
 
 import pytest
-import zstandard
 
 from rewinddb.consensus import catch_up_compression
 from rewinddb.consensus.catch_up_compression import MAX_MESSAGE_BYTES, CatchUpCompressor, decompress
@@ -34,8 +34,8 @@ def test_incompressible_and_very_large_messages_are_sent_unchanged():
 
 
 def test_invalid_frames_break_the_link():
-    without_size = zstandard.ZstdCompressor(write_content_size=False).compress(b"abc")
-    too_large = zstandard.compress(bytes(MAX_MESSAGE_BYTES + 1))
-    for payload in (b"", b"garbage", zstandard.compress(bytes(10_000))[:-1], without_size, too_large):
+    without_size = zstd.compress(b"abc", options={zstd.CompressionParameter.content_size_flag: 0})
+    too_large = zstd.compress(bytes(MAX_MESSAGE_BYTES + 1))
+    for payload in (b"", b"garbage", zstd.compress(bytes(10_000))[:-1], without_size, too_large):
         with pytest.raises(LinkBroken):
             decompress(payload)

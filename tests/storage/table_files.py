@@ -6,9 +6,8 @@ Format 6 (rocksdb/table/format.cc). A file that is not understood fails the test
 """
 
 from collections.abc import Iterator
+from compression import zstd
 from pathlib import Path
-
-import zstandard
 
 FOOTER_BYTES = 53
 TRAILER_BYTES = 5
@@ -44,7 +43,7 @@ def _block(file: bytes, offset: int, size: int) -> bytes:
         return packed
     size, at = _number(packed, 0)
     if packing == ZSTD:
-        return zstandard.ZstdDecompressor().decompress(packed[at:], size)
+        return zstd.ZstdDecompressor().decompress(packed[at:], size)
     assert packing == LZ4, packing
     return _unpacked(packed[at:], size)
 

@@ -6,6 +6,7 @@ A run gives up its disk space as it is read, which makes room for the rows that 
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from compression import zstd
 from heapq import merge
 from operator import attrgetter
 from pathlib import Path
@@ -14,7 +15,6 @@ from typing import Final
 from weakref import finalize
 
 import msgspec
-import zstandard
 
 from rewinddb.backup.recovery.reading.row_writes import Write
 from rewinddb.model.text.formatting import format_size
@@ -48,7 +48,6 @@ class KeySorter:
         self._bytes = 0
         self._files: list[Path] = []
         finalize(self, _delete, self._files)
-        self._compressor = zstandard.ZstdCompressor(COMPRESSION_LEVEL)
         self._file_bytes = 0  # including those that did not fit
         self._is_out_of_room = False
 
@@ -82,7 +81,8 @@ class KeySorter:
         descriptor, name = mkstemp(".sorted", dir=self._folder)
         self._files.append(Path(name))
         with os.fdopen(descriptor, "wb") as handle:
-            for frame in map(self._compressor.compress, map(_ENCODER.encode, batches(items, FRAME_BYTES))):
+            for batch in batches(items, FRAME_BYTES):
+                frame = zstd.compress(_ENCODER.encode(batch), COMPRESSION_LEVEL)
                 self._is_out_of_room |= not has_room(self._folder, len(frame), self._file_bytes)
                 self._file_bytes += LENGTH_BYTES + len(frame)
                 if not self._is_out_of_room:
@@ -112,7 +112,7 @@ def _read(file: Path) -> Iterator[Write]:
     with file.open("r+b") as handle:
         freed = 0
         while head := handle.read(LENGTH_BYTES):
-            yield from _DECODER.decode(zstandard.decompress(handle.read(int.from_bytes(head, "big"))))
+            yield from _DECODER.decode(zstd.decompress(handle.read(int.from_bytes(head, "big"))))
             if (offset := handle.tell()) - freed >= HOLE_BYTES:
                 punch_hole(handle.fileno(), freed, offset)
                 freed = offset

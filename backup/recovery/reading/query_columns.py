@@ -5,12 +5,12 @@ Import this module only when there are summaries to read: NumPy costs a process 
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from compression import zstd
 from dataclasses import dataclass
 from itertools import chain, count, groupby
 from typing import Any, Final, NamedTuple
 
 import numpy as np
-import zstandard
 from msgspec import Struct
 from numpy.typing import NDArray
 
@@ -18,6 +18,7 @@ from rewinddb.backup.vaults.format.query_summaries import FIRST_PATTERN, RECORD,
 from rewinddb.model.log.clock_steps import SkewedRange
 from rewinddb.model.log.effect import Effect
 from rewinddb.model.log.origin import Origin, QueryEffects, QueryId
+from rewinddb.model.zstd_frames import decompress_frame
 
 UNKNOWN_KEY: Final = b"\0"  # no row has it
 POSITION_BITS: Final = 24
@@ -278,13 +279,12 @@ def decode_summaries(
 
 
 def _fields(summaries: Sequence[QuerySummary]) -> list[Column]:
-    decompress, parts = zstandard.ZstdDecompressor().decompress, []
+    parts = []
     try:
         for summary in summaries:
-            if zstandard.frame_content_size(summary.records) != summary.count * RECORD.size:
-                raise ValueError("wrong number of records")
-            parts.append(np.frombuffer(decompress(summary.records), np.uint8).reshape(-1, 4, summary.count))
-    except zstandard.ZstdError as error:
+            records = decompress_frame(summary.records, summary.count * RECORD.size)
+            parts.append(np.frombuffer(records, np.uint8).reshape(RECORD.size // 4, 4, summary.count))
+    except zstd.ZstdError as error:
         raise ValueError(error) from error
     return [np.stack(list(field), axis=1).view("<i4").ravel() for field in np.concatenate(parts, axis=2)]
 

@@ -6,16 +6,17 @@ keys nor values. Records are not aggregated, so that a reader can apply any peri
 
 import struct
 from collections.abc import Iterable, Sequence
+from compression import zstd
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import Final
 
 import msgspec
-import zstandard
 
 from rewinddb.model.log.effect import PUT_ROW
 from rewinddb.model.log.effect_types import RawEffect
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.model.zstd_frames import decompress_frame
 
 RECORD: Final = struct.Struct("<7i")
 """The steps of the log index and of the time, the client and the pattern. For a query that has written before, the
@@ -58,10 +59,8 @@ class QuerySummary(msgspec.Struct, array_like=True, frozen=True):
         if not self.packed_texts:
             return []
         try:
-            if not 0 < zstandard.frame_content_size(self.packed_texts) <= MAX_TEXT_BYTES:
-                raise ValueError("wrong size of the texts")
-            return _TEXTS.decode(zstandard.decompress(self.packed_texts))
-        except (zstandard.ZstdError, *UNDECODABLE) as error:
+            return _TEXTS.decode(decompress_frame(self.packed_texts, MAX_TEXT_BYTES))
+        except (zstd.ZstdError, *UNDECODABLE) as error:
             raise ValueError(error) from error
 
 
@@ -154,10 +153,10 @@ class QueryRecorder:
     def finish(self) -> QuerySummary:
         """A run with a pause of more than MAX_STEP_MS gets no records, and has to be read."""
         records = b"" if self._has_overflowed else bytes(self._records)
-        compressor, blocks = zstandard.ZstdCompressor(1).compressobj(len(records)), []
+        compressor, blocks = zstd.ZstdCompressor(1), []
+        compressor.set_pledged_input_size(len(records))
         for offset in range(RECORD.size):  # in blocks of their own, since each has other frequencies
-            blocks.append(compressor.compress(records[offset :: RECORD.size]))
-            blocks.append(compressor.flush(zstandard.COMPRESSOBJ_FLUSH_BLOCK))
+            blocks.append(compressor.compress(records[offset :: RECORD.size], compressor.FLUSH_BLOCK))
         texts = self._texts.added
         return QuerySummary(
             self._start_ms,
@@ -166,7 +165,7 @@ class QueryRecorder:
             self._clients.added,
             [],
             list(islice(self._patterns, self._earlier_patterns, None)),
-            zstandard.compress(msgspec.msgpack.encode(texts)) if texts else b"",
+            zstd.compress(msgspec.msgpack.encode(texts)) if texts else b"",
         )
 
     def _client(self, in_entry: dict[int, int], number: int, user: str, address: str) -> int:

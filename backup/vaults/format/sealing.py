@@ -26,13 +26,13 @@ import hashlib
 import os
 from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence
+from compression import zstd
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import zstandard
-
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.model.text.text_files import read_text
+from rewinddb.model.zstd_frames import decompress_frame
 
 MAGIC: Final = b"RWND"
 VERSION: Final = 2
@@ -128,10 +128,9 @@ def seal(
     content: bytes | bytearray,
     keyring: Keyring,
     level: int = DEFAULT_LEVEL,
-    threads: int = 0,
     is_log: bool = False,
 ) -> Sealed:
-    """Seals `content` for storage under `name`. `level` (0 for no compression) and `threads` are passed to zstd.
+    """Seals `content` for storage under `name`. `level` is zstd's, or 0 for no compression.
 
     `is_log` says that it may hold several versions of a row, far apart.
     """
@@ -139,9 +138,7 @@ def seal(
     body: bytes | bytearray = content
     if level:
         flags |= ZSTD
-        body = zstandard.ZstdCompressor(
-            compression_params=_compression_parameters(level, len(content), threads, is_log)
-        ).compress(content)
+        body = zstd.compress(content, options=_compression_options(level, len(content), is_log))
     return _seal_body(name, body, flags, keyring)
 
 
@@ -166,15 +163,18 @@ def _seal_body(name: str, body: bytes | bytearray, flags: int, keyring: Keyring)
     return _with_hash(name, head + nonce, ChaCha20Poly1305(key).encrypt(nonce, body, head + name.encode()))
 
 
-def _compression_parameters(level: int, size: int, threads: int, is_log: bool) -> zstandard.ZstdCompressionParameters:
+def _compression_options(level: int, size: int, is_log: bool) -> dict[int, int]:
     """Returns zstd parameters.
 
     Fast levels use tables that fit the CPU cache, which saves 1/7 of the time and makes JSON rows 1/30 larger.
     """
-    window = {"window_log": FAST_WINDOW_LOG, "hash_log": FAST_HASH_LOG} if level <= DEFAULT_LEVEL else {}
+    parameter = zstd.CompressionParameter
+    options: dict[int, int] = {parameter.compression_level: level}
+    if level <= DEFAULT_LEVEL:
+        options |= {parameter.window_log: FAST_WINDOW_LOG, parameter.hash_log: FAST_HASH_LOG}
     if is_log and size > 1 << FAST_WINDOW_LOG:
-        window["window_log"] = SEGMENT_WINDOW_LOG
-    return zstandard.ZstdCompressionParameters.from_level(level, source_size=size, threads=threads, **window)
+        options[parameter.window_log] = SEGMENT_WINDOW_LOG
+    return options
 
 
 def _with_hash(name: str, *parts: bytes | bytearray) -> Sealed:
@@ -208,13 +208,8 @@ def unseal(name: str, stored: bytes, keyring: Keyring, is_known: bool = False) -
 def decompress(name: str, body: bytes) -> bytes:
     """Decompresses the zstd frame of the object `name`. Raises UnfitArchive."""
     try:
-        size = zstandard.frame_content_size(body)
-        if size > MAX_OBJECT_BYTES:
-            raise UnfitArchive(f"{name} would decompress to {size} bytes; the limit is {MAX_OBJECT_BYTES}.")
-        if size < 0:
-            raise UnfitArchive(f"{name} does not declare its uncompressed size.")
-        return zstandard.ZstdDecompressor().decompress(body, max_output_size=MAX_OBJECT_BYTES)
-    except zstandard.ZstdError as error:
+        return decompress_frame(body, MAX_OBJECT_BYTES)
+    except zstd.ZstdError as error:
         raise UnfitArchive(f"{name} is damaged: {error}.") from error
 
 

@@ -66,9 +66,9 @@ class WritableVault(Vault):
                 f"data, restore them: start all servers with empty data directories and --bootstrap-vault {self.url}.",
             )
 
-    def put(self, name: str, content: bytes, threads: int = 0) -> tuple[str, int]:
+    def put(self, name: str, content: bytes) -> tuple[str, int]:
         """Seals and stores an object, and returns its stored hash and size. Never overwrites."""
-        sealed = seal(name, content, self.keyring, self.level, threads)
+        sealed = seal(name, content, self.keyring, self.level)
         self.put_stored(name, sealed.stored)
         return sealed.sha256, len(sealed.stored)
 

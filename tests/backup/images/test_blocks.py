@@ -1,10 +1,10 @@
 """Blocks are read in order with bounded prefetching, and are checked against the manifest."""
 
 import threading
+from compression import zstd
 from copy import replace
 
 import pytest
-import zstandard
 
 from rewinddb.backup.images.blocks import READ_AHEAD, read_ahead, read_block, read_content
 from rewinddb.backup.vaults.format.manifest import ImageBlock
@@ -36,7 +36,7 @@ def test_block_provides_its_frame_and_its_rows(keys, level):
     block = put_block(vault, "images/i/t/0", b"a", b"b")
     content = read_content(vault, block)
     assert content.rows() == ([b"a", b"b"], [b"{}", b"{}"]) == read_block(vault, replace(block, content_hash=""))
-    assert zstandard.decompress(content.packed) == content.plain if level else content.packed is None
+    assert zstd.decompress(content.packed) == content.plain if level else content.packed is None
     for wrong, why in (
         ({"sha256": "0"}, "does not have the hash"),
         ({"content_hash": "0"}, "does not match its content hash"),

@@ -6,9 +6,9 @@ import io
 import lzma
 import random
 import tracemalloc
+from compression import zstd
 
 import pytest
-import zstandard
 
 from rewinddb.dump.formats import codec
 from rewinddb.dump.formats.codec import CountingReader, GzCodec, ZstCodec, get_codec, open_decompressed
@@ -16,7 +16,7 @@ from rewinddb.model.errors import UnfitArchive
 
 PACK = {
     "gz": gzip.compress,
-    "zst": zstandard.compress,
+    "zst": zstd.compress,
     "bz2": lambda data: bz2.compress(data, 1),
     "xz": lambda data: lzma.compress(data, preset=0),
 }
@@ -40,7 +40,11 @@ def test_truncated_file_is_rejected(packing):
 @pytest.mark.parametrize("packing", PACK)
 @pytest.mark.parametrize("at", [0, 100])
 def test_damaged_later_part_is_not_taken_for_the_end(packing, at):
-    part = zstandard.ZstdCompressor(write_checksum=True).compress(TEXT) if packing == "zst" else PACK[packing](TEXT)
+    part = (
+        zstd.compress(TEXT, options={zstd.CompressionParameter.checksum_flag: 1})
+        if packing == "zst"
+        else PACK[packing](TEXT)
+    )
     damaged = part[:at] + bytes([part[at] ^ 4]) + part[at + 1 :]
     with pytest.raises(UnfitArchive, match="truncated or damaged"):
         unpacked(part + damaged + part)
@@ -60,7 +64,6 @@ def test_parts_may_end_at_a_chunk_boundary(monkeypatch, packing):
     part = PACK[packing](TEXT)
     for size in (len(part) - 1, len(part), len(part) + 1):
         monkeypatch.setattr(codec, "_READ_BYTES", size)
-        monkeypatch.setattr(codec, "_ZST_INPUT_BYTES", size)
         assert unpacked(part + part + PACK[packing](b"") + part) == 3 * TEXT
 
 

@@ -5,14 +5,14 @@ import gzip
 import io
 import lzma
 import zipfile
+from compression import zstd
 
 import pytest
-import zstandard
 
 from rewinddb.dump.formats.codec import open_decompressed
 from rewinddb.model.errors import UnfitArchive
 
-PACK = {"gz": gzip.compress, "zst": zstandard.compress, "bz2": bz2.compress, "xz": lzma.compress}
+PACK = {"gz": gzip.compress, "zst": zstd.compress, "bz2": bz2.compress, "xz": lzma.compress}
 
 
 def zipped() -> bytes:

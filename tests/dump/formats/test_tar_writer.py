@@ -10,10 +10,10 @@ import subprocess
 import tarfile
 import threading
 from collections.abc import Callable
+from compression import zstd
 from typing import Any
 
 import pytest
-import zstandard
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -70,7 +70,7 @@ def read_here(data: bytes) -> list[tuple[str, bytes]]:
 def read_by_python(data: bytes) -> list[tuple[str, bytes]]:
     """As RethinkDB's restore does; `tarfile` reads only one zstd frame of a stream, so that is decompressed first."""
     if data.startswith(b"\x28\xb5\x2f\xfd"):
-        data = zstandard.ZstdDecompressor().stream_reader(io.BytesIO(data), read_across_frames=True).read()
+        data = zstd.decompress(data)
     with tarfile.open(fileobj=io.BytesIO(data), mode="r|*") as tar:
         return [(member.name, file.read()) for member in tar if (file := tar.extractfile(member)) is not None]
 
@@ -155,7 +155,7 @@ def test_archives_of_other_writers(form: int, mode: str) -> None:
     assert read_here(buffer.getvalue()) == [(name, b"r" * 1300) for name in names]
 
 
-@pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress, zstandard.compress])
+@pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress, zstd.compress])
 def test_multi_member_streams(compress: Callable[[bytes], bytes]) -> None:
     assert open_decompressed(io.BytesIO(compress(b"one") + compress(b"two"))).read() == b"onetwo"
 

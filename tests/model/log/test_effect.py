@@ -1,8 +1,9 @@
 """Log entry payloads: packed rows decode as single rows, and invalid payloads are rejected."""
 
+from compression import zstd
+
 import msgspec
 import pytest
-import zstandard
 
 from rewinddb.model.documents import put_effect
 from rewinddb.model.errors import Corrupt
@@ -25,7 +26,7 @@ KEYS, ROWS = [b"a", b"b"], [b'{"id":1}', b'{"id":2}']
 
 
 def packed(content: object) -> bytes:
-    return zstandard.ZstdCompressor().compress(msgspec.msgpack.encode(content))
+    return zstd.compress(msgspec.msgpack.encode(content))
 
 
 def test_packed_rows_decode_as_single_rows() -> None:
@@ -68,8 +69,8 @@ def test_the_new_format_holds_packed_rows_alone(effects: object) -> None:
         packed([["text"], ROWS[:1]]),
         packed({"keys": []}),
         packed([KEYS, ROWS])[:-3],
-        zstandard.ZstdCompressor(write_content_size=False).compress(msgspec.msgpack.encode((KEYS, ROWS))),
-        zstandard.ZstdCompressor().compress(b"\x91" * 100_000),
+        zstd.compress(msgspec.msgpack.encode((KEYS, ROWS)), options={zstd.CompressionParameter.content_size_flag: 0}),
+        zstd.compress(b"\x91" * 100_000),
     ],
 )
 def test_invalid_packed_rows_are_rejected(rows: bytes) -> None:
@@ -79,7 +80,7 @@ def test_invalid_packed_rows_are_rejected(rows: bytes) -> None:
 
 @pytest.mark.slow
 def test_oversized_packed_rows_are_not_decompressed() -> None:
-    bomb = zstandard.ZstdCompressor().compress(bytes(MAX_UNPACKED_BYTES + 1))
+    bomb = zstd.compress(bytes(MAX_UNPACKED_BYTES + 1))
     assert len(bomb) < 100_000
     with pytest.raises(Corrupt, match="the limit"):
         unpack_rows(bomb)

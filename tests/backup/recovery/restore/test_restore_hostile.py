@@ -6,6 +6,7 @@ Each must fail with a RewindError, in bounded time and memory, and leave nothing
 import random
 import struct
 from collections.abc import Callable
+from compression import zstd
 from copy import replace
 from pathlib import Path
 from shutil import rmtree
@@ -14,7 +15,6 @@ from typing import Any
 import msgspec
 import orjson
 import pytest
-import zstandard
 
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
 from rewinddb.backup.recovery.reading.sources import RestoreSource
@@ -166,10 +166,10 @@ def sealed(name: str, body: bytes) -> bytes:
 
 @pytest.mark.slow
 def test_decompression_bombs(forge: Forge) -> None:
-    claims_much = zstandard.ZstdCompressor().compress(b"x" * 100)
+    claims_much = zstd.compress(b"x" * 100)
     frame = bytearray(claims_much)
     frame[4:6] = bytes((0b1110_0000,)) + struct.pack("<Q", 1 << 40)  # content size: 8 bytes, a terabyte
-    silent = zstandard.ZstdCompressor(write_content_size=False).compress(bytes(1 << 26))
+    silent = zstd.compress(bytes(1 << 26), options={zstd.CompressionParameter.content_size_flag: 0})
     for number, body in enumerate((bytes(frame), silent, claims_much[:-4])):
         name = f"images/i/t/{number}"
         stored = sealed(name, body)

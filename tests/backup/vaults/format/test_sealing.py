@@ -3,9 +3,9 @@
 import base64
 import hashlib
 import random
+from compression import zstd
 
 import pytest
-import zstandard
 
 from rewinddb.backup.vaults.format import sealing
 from rewinddb.backup.vaults.format.sealing import (
@@ -107,11 +107,11 @@ def test_error_names_the_required_key():
 
 def test_oversized_object_is_not_decompressed(monkeypatch):
     monkeypatch.setattr(sealing, "MAX_OBJECT_BYTES", 100)
-    assert decompress("a", zstandard.compress(bytes(100))) == bytes(100)
-    with pytest.raises(UnfitArchive, match="a would decompress to 101 bytes; the limit is 100"):
-        decompress("a", zstandard.compress(bytes(101)))
-    with pytest.raises(UnfitArchive, match="a does not declare"):
-        decompress("a", zstandard.ZstdCompressor(write_content_size=False).compress(b"x"))
+    assert decompress("a", zstd.compress(bytes(100))) == bytes(100)
+    with pytest.raises(UnfitArchive, match="a is damaged: the frame would decompress to 101 bytes; the limit is 100"):
+        decompress("a", zstd.compress(bytes(101)))
+    with pytest.raises(UnfitArchive, match="a is damaged: the frame does not declare"):
+        decompress("a", zstd.compress(b"x", options={zstd.CompressionParameter.content_size_flag: 0}))
 
 
 def test_key_file_holds_only_keys_and_comments(tmp_path):
