@@ -481,3 +481,4 @@ def test_at_from_a_vault_has_its_newest_logins(start, tmp_path):
                     assert r.table("notes").count().run(past) == 0
         finally:
             process.terminate()
+    users.get("admin").update({"password": False}).run(conn)  # so that the recovery check can log in
