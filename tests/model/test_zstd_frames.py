@@ -1,3 +1,5 @@
+"""A frame is read whole and within its limit, or not at all."""
+
 from compression import zstd
 
 import pytest

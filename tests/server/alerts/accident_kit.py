@@ -7,7 +7,7 @@ from rethinkdb import r
 from twisted.internet.defer import succeed
 
 from rewinddb.reql.context.responses import QueryContext
-from rewinddb.server.alerts import startup
+from rewinddb.server.alerts import sending
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
 
@@ -19,8 +19,8 @@ class Site:
 
     def __init__(self, path, monkeypatch):
         self.sent = []
-        monkeypatch.setattr(startup, "in_daemon_thread", lambda _, name, call: succeed(call()))
-        monkeypatch.setattr(startup, "send", lambda *message: self.sent.append(message))
+        monkeypatch.setattr(sending, "in_daemon_thread", lambda _, name, call: succeed(call()))
+        monkeypatch.setattr(sending, "send", lambda *message: self.sent.append(message))
         self.members = FakeCluster(path, monkeypatch, "alpha", "beta")
         for name, more in (
             ("pager", {"destructive_queries": False}),
