@@ -89,6 +89,9 @@ class BranchBuilder:
     pause: Callable[[float], Awaitable[None]]
     now_ms: Callable[[], int]
 
+    def __post_init__(self) -> None:
+        self._rebuild_all = LateImport("branches of the past", _import_rebuild, self.in_thread)
+
     async def make(
         self,
         request: BranchRequest,
@@ -106,7 +109,7 @@ class BranchBuilder:
             data.mkdir(mode=0o700, parents=True)
             rows = data / "rows"
             if request.at:
-                rebuild_all = await LateImport("branches of the past", _import_rebuild, self.in_thread).load()
+                rebuild_all = await self._rebuild_all.load()
                 checkpoint = await self.history.run(rebuild_all(to=request.at, folder=rows), request.at, user=None)
             else:
                 checkpoint = await self.link(source, rows)

@@ -61,7 +61,7 @@ def test_member_that_cannot_load_a_feature_in_use_is_reported(tmp_path):
         expected = [(upgraded.name, "alerts"), (upgraded.name, "migration from RethinkDB")]
         wait_until(lambda: unloaded() == expected, "the issues")
 
-        # Without that code, a job could not tell which tables are replicas.
+        # A job must fail here, because without that code it would treat replicas as ordinary tables.
         cluster.make_leader(upgraded)
         conn = upgraded.connect()
         undo = SYSTEM.table("undos").insert({"query": "1", "dry_run": True, "wait": True}).run(conn)
