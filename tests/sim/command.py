@@ -1,5 +1,6 @@
 """python -m tests.sim --seed N                one history, with its events
 python -m tests.sim --seeds N [--jobs J]    N histories; each that fails with the command that replays it
+python -m tests.sim --seeds N --bug NAME    the same with a deliberate bug, to find a seed that exposes it
 """
 
 import argparse
@@ -7,14 +8,17 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import nullcontext
 from functools import partial
 from typing import NamedTuple
 
+from tests.sim.mutations import MUTATIONS
 from tests.sim.simulation import Outcome, Simulation, run_seed
 from tests.sim.transactions import TransactionSimulation
 
 REPORT_EVERY = 500
 """The number of histories between progress reports."""
+BUGS = {mutation.name: mutation for mutation in MUTATIONS}
 
 
 class _Result(NamedTuple):
@@ -36,19 +40,24 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--jobs", type=int, default=1, help="how many processes share the histories (1)")
     parser.add_argument("--tail", type=int, default=200, help="how many events of a replayed history to show (200)")
     parser.add_argument("--atomic", action="store_true", help="add atomic queries, and check their serializability")
+    parser.add_argument("--bug", choices=BUGS, metavar="NAME", help="inject a bug of tests/sim/mutations.py")
     options = parser.parse_args(arguments)
-    kind = TransactionSimulation if options.atomic else Simulation
     if options.seed is not None:
-        outcome = run_seed(options.seed, kind=kind)
+        outcome = _run(options, options.seed)
         sys.stdout.write("\n".join(outcome.lines[-options.tail :]) + "\n" + _summary(outcome) + "\n")
         return 1 if outcome.violation else 0
-    return _run_many(range(options.start, options.start + options.seeds), options.jobs, kind)
+    return _run_many(range(options.start, options.start + options.seeds), options)
 
 
-def _run_many(seeds: range, jobs: int, kind: type[Simulation]) -> int:
+def _run(options: argparse.Namespace, seed: int) -> Outcome:
+    with BUGS[options.bug].applied() if options.bug else nullcontext():
+        return run_seed(seed, kind=TransactionSimulation if options.atomic else Simulation)
+
+
+def _run_many(seeds: range, options: argparse.Namespace) -> int:
     began = time.monotonic()
     done = failed = events = operations = 0
-    for result in _results(seeds, jobs, kind):
+    for result in _results(seeds, options):
         done += 1
         events += result.events
         operations += result.operations
@@ -65,17 +74,19 @@ def _run_many(seeds: range, jobs: int, kind: type[Simulation]) -> int:
     return 1 if failed else 0
 
 
-def _results(seeds: range, jobs: int, kind: type[Simulation]) -> Iterator[_Result]:
-    if jobs == 1:
-        yield from map(partial(_result, kind), seeds)
+def _results(seeds: range, options: argparse.Namespace) -> Iterator[_Result]:
+    if options.jobs == 1:
+        yield from map(partial(_result, options), seeds)
     else:
-        with ProcessPoolExecutor(jobs) as pool:
-            yield from pool.map(partial(_result, kind), seeds, chunksize=10)
+        with ProcessPoolExecutor(options.jobs) as pool:
+            yield from pool.map(partial(_result, options), seeds, chunksize=10)
 
 
-def _result(kind: type[Simulation], seed: int) -> _Result:
-    outcome = run_seed(seed, kind=kind)
-    command = outcome.command + (" --atomic" if kind is TransactionSimulation else "")
+def _result(options: argparse.Namespace, seed: int) -> _Result:
+    outcome = _run(options, seed)
+    command = (
+        outcome.command + (" --atomic" if options.atomic else "") + (f" --bug {options.bug}" if options.bug else "")
+    )
     return _Result(seed, outcome.violation, command, outcome.events, outcome.operations)
 
 

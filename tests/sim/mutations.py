@@ -60,7 +60,7 @@ FOUND_BY = {
     "changes_members_at_will": 44,
     "never_ending_lease": 7,
     "reads_without_quorum": 9,
-    "reads_too_early": 17,
+    "reads_too_early": 30,
     "reads_behind_followers": 40,
     "keeps_old_votes": 9,
     "hides_gathered_rows": 4,
@@ -71,8 +71,9 @@ FOUND_BY = {
     "votes_for_any_log": 8,
     "counts_itself_early": 10,
     "skips_log_matching": 8,
+    "keeps_conflicting_entries": 7,
 }
-"""A seed for each bug, so that the test need not search. Any change to the simulation may invalidate them."""
+"""The seed that exposes each bug, unless it is 1. A change of the simulation or of Raft's timing can outdate it."""
 
 
 def mutation(text: str, *places: tuple[Any, str]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
