@@ -37,7 +37,10 @@ def test_examples(page, tmp_path, monkeypatch, request):
         run_in_own_network(request.node.nodeid, tmp_path / "inner")
         return
     expect_exit("This server was removed from its cluster")
-    Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_with_steps(page))
+    guide = Guide(tmp_path, monkeypatch, request.addfinalizer)
+    guide.run(page, read_with_steps(page))
+    if password := guide.main.environment.get("RETHINKDB_PASSWORD"):
+        guide.main.connect(password=password).close()  # `--check-recovery` knows only the logins of a driver
 
 
 @pytest.mark.timeout(3600)  # four minutes of CPU time, beside other tests
