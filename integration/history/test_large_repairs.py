@@ -108,15 +108,17 @@ def test_undo_runs_out_of_room_before_the_server(start, tmp_path):
 
 @pytest.mark.needs("mounts")
 @pytest.mark.not_deployed("it is about the disk of one server")
-@pytest.mark.parametrize("kind", ["restores", "undos"])
-def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
+@pytest.mark.parametrize(("kind", "rows_in"), [("restores", "log"), ("restores", "checkpoint"), ("undos", "log")])
+def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind, rows_in):
     with closing(SmallDisk(tmp_path / "disk", 1000)) as disk:
         server = start(data_dir=disk.folder / "data", command=disk.server)
         conn = server.connect()
         r.table_create("orders").run(conn)
         for key in range(60):
             ORDERS.insert({"id": key, "text": b64encode(os.urandom(750_000)).decode()}).run(conn)
-        then = moment(conn)
+        if rows_in == "checkpoint":  # with which the history begins after a purge
+            ended(conn, "erasures", table="test.orders", keys=[-1], purge=True)
+        then, logged = moment(conn), len(server.output)
         ORDERS.delete().run(conn)
         restore = {"to": then, "table": "test.orders", "replace": True}
         request = restore if kind == "restores" else {"query": newest_query(conn)}
@@ -125,7 +127,7 @@ def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
         assert "of disk space" in job(conn, kind, **request, dry_run=True)[1]
         error = job(conn, kind, **request)[1]
         assert ("Nothing was written" if kind == "restores" else "would make the server delete history") in error
-        assert "deleted the local history" not in server.output
+        assert "deleted the local history" not in server.output[logged:]
         disk.free()
         assert 30e6 < done(conn, kind, **request, dry_run=True)["disk_bytes"] < 135e6
         done(conn, kind, **request)

@@ -86,7 +86,13 @@ def table_chunks(
         stored_bytes = sum(block.stored_bytes for _, image in untouched for block in image.blocks)
         row_bytes = sum(source.rows.row_bytes(image) for _, image in untouched)
         _check_room(
-            scratch, usage, stored_bytes, row_bytes, rebuilt_chunks(), lambda rows: progress("measured", rows, total)
+            scratch,
+            usage,
+            stored_bytes,
+            row_bytes,
+            rebuilt=rebuilt_chunks(),
+            rebuilt_estimate=_estimate_bytes(source, scan, others),
+            on_rows=lambda rows: progress("measured", rows, total),
         )
 
     def chunks() -> Iterator[RowChunk]:
@@ -110,16 +116,21 @@ def estimate_room(
 ) -> int:
     """Returns about the most disk space that copies of the tables need. Raises DiskFull where a restore would.
 
-    The estimate ignores compression, and counts each version of a row. The rows are read only if it is too large.
+    The rows are read only if their estimated size is too large.
     """
-    table_ids = {table.table_id for table in tables}
-    images = [image for image in source.plan.image.tables if image.table_id in table_ids]
-    size = sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids)
+    size = _estimate_bytes(source, scan, tables)
     space, used = _measure(scratch), size + _transfer_bytes(size, size)
     if space.fits_scratch(size) and not missing_at_end(space.plus(-used), usage, size, freed=size + used):
         return COPIES * size
     table_chunks(source, scan, tables, scratch, progress, usage=usage)
     return min(COPIES * size, space.spare_bytes)
+
+
+def _estimate_bytes(source: RestoreSource, scan: TargetScan, tables: Sequence[Table]) -> int:
+    """Returns about the size of the tables' rows. It ignores compression, and counts each version of a row."""
+    table_ids = {table.table_id for table in tables}
+    images = [image for image in source.plan.image.tables if image.table_id in table_ids]
+    return sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids)
 
 
 def _measure(scratch: Path) -> Space:
@@ -136,16 +147,20 @@ def _check_room(
     usage: DiskUsage,
     size: int,
     row_bytes: int,
+    *,
     rebuilt: Iterable[RowChunk],
+    rebuilt_estimate: int,
     on_rows: Callable[[int], object],
 ) -> None:
     """Raises DiskFull unless `size` bytes and the rebuilt rows fit. A failure would free their tables and `scratch`.
 
-    The files in `scratch` may also have other tables and deleted rows, so if they seem large, the rows are measured.
+    The rebuilt rows are measured only if they seem too large.
     """
     space, used = _measure(scratch), scratch_bytes(scratch)
-    files = _transfer_bytes(size + used, MAX_PENDING_CHUNKS * CHUNK_BYTES)
-    if not missing_at_end(space.plus(-files), usage, size + used, freed=size + 2 * used + files):
+    # `used` lacks the files that a rebuild links from a checkpoint, which may hold all of the rows.
+    most = size + max(used, rebuilt_estimate)
+    files = _transfer_bytes(most, MAX_PENDING_CHUNKS * CHUNK_BYTES)
+    if not missing_at_end(space.plus(-files), usage, most, freed=most + used + files):
         return
     rows = 0
     for chunk in rebuilt:
