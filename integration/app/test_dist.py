@@ -31,8 +31,8 @@ def test_wheel_has_one_package_and_service_files():
     beside = {name.partition(".data/data/share/rewinddb/")[2] for name in names if ".data/" in name}
     page = (ROOT / "docs/deployment.md").read_text()
     named = set(re.findall(r"/opt/rewinddb/share/rewinddb/([\w.]+)", page))
-    assert {"rewinddb.service", "single.yaml"} <= named
-    assert named | {"prometheus.yml", "alerts.yml", "logging.yaml"} <= beside
+    assert {"rewinddb.service", "production.yaml"} <= named
+    assert named | {"single.yaml", "prometheus.yml", "alerts.yml", "logging.yaml"} <= beside
     packages = {name.split("/")[0] for name in names if ".dist-info/" not in name and ".data/" not in name}
     assert packages == {"rewinddb", "rethinkdb-stubs"}
     assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/web/http.py", "rewinddb/cli/main.py"} <= set(names)
