@@ -11,6 +11,7 @@ from integration.kit.waiting import wait_until
 
 
 @pytest.mark.own_vaults
+@pytest.mark.not_deployed("it kills its server before it deletes the vault")
 @pytest.mark.no_recovery_check("its vault is deleted")
 def test_vault_in_memory_fails_its_check_and_is_an_issue(start, tmp_path):
     server = start()
