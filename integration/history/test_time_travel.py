@@ -15,6 +15,7 @@ from rethinkdb.errors import ReqlAuthError, ReqlOpFailedError, ReqlPermissionErr
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
+from integration.kit.deployed.site.sitecustomize import PASSWORD
 from integration.kit.driver_tools import driver_tool
 from integration.kit.vaults import moment, stuck
 from integration.kit.waiting import wait_until
@@ -454,7 +455,7 @@ def test_denial_applies_to_copies(conn, server, shop, tmp_path):
             restores.insert({"to": "latest", "table": "shop.ring", "as": {"shop.ring": "shop.mine"}}).run(eve)
 
 
-def test_at_from_a_vault_has_its_newest_logins(start, tmp_path):
+def test_at_from_a_vault_has_its_newest_logins(start, tmp_path, request):
     conn, users, url = start().connect(), r.db("rethinkdb").table("users"), (tmp_path / "vault").as_uri()
     r.table_create("notes").run(conn)
     for name in ("gone", "revoked", "kept"):
@@ -481,4 +482,5 @@ def test_at_from_a_vault_has_its_newest_logins(start, tmp_path):
                     assert r.table("notes").count().run(past) == 0
         finally:
             process.terminate()
-    users.get("admin").update({"password": False}).run(conn)  # so that the recovery check can log in
+    former = PASSWORD if request.config.getoption("--deployed") else False
+    users.get("admin").update({"password": former}).run(conn)  # so that the recovery check can log in
