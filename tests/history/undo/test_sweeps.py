@@ -101,12 +101,13 @@ def write_some(world, rng, count):
         world.ask(rng.choice([row.update({"n": rng.randrange(4)}), row.update({"other": 1}), row.delete(), new]))
 
 
-@pytest.mark.parametrize("seed", range(len(ACCIDENTS) * 3))
-def test_rows_and_reports_are_those_of_the_general_rules(items, monkeypatch, short_rows, seed):
-    rng = random.Random(seed)
-    options = rng.choice(OPTIONS) if seed % 3 else {}
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("accident", range(len(ACCIDENTS)))
+def test_rows_and_reports_are_those_of_the_general_rules(items, monkeypatch, short_rows, accident, seed):
+    rng = random.Random(3 * accident + seed)
+    options = rng.choice(OPTIONS) if seed else {}
     write_some(items, rng, 5)
-    query = run_query(items, ACCIDENTS[seed // 3])
+    query = run_query(items, ACCIDENTS[accident])
     write_some(items, rng, 10)
     with monkeypatch.context() as general:
         general.setattr(sweeps, "MAX_SWEEPS", 0)
