@@ -6,6 +6,7 @@ of the best reading over the next one that gives other text.
 
 import codecs
 import re
+import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -69,12 +70,22 @@ def _is_clear(guesses: Sequence[_Guess], sample: bytes) -> bool:
         return True
     if best.encoding in _LEGACY:
         return False
+    if "¤" in sample.decode(best.encoding, "replace"):  # hardly ever meant: ISO's code pages have € in its place
+        return False
     words = (_MULTI_BYTE_WORD if best.is_multi_byte else _LETTERS).findall(sample)
-    if len({word for word in words if not word.isascii()}) >= MIN_WORDS:
+    if len({word for word in words if not word.isascii() and not _is_garbled(word, best)}) >= MIN_WORDS:
         others = [one for one in others if one.encoding not in _LEGACY]
     elif best.encoding != _WESTERN:
         return False
     return all(best.confidence >= MIN_LEAD * one.confidence for one in others)
+
+
+def _is_garbled(word: bytes, guess: _Guess) -> bool:
+    """Whether a rarer encoding puts other signs among Latin letters, as Arabic does to "Müller" in a DOS code page."""
+    if guess.encoding == _WESTERN:
+        return False
+    is_latin = {unicodedata.name(one, "").startswith("LATIN") for one in word.decode(guess.encoding, "replace")}
+    return is_latin == {True, False}
 
 
 def _candidates(guesses: Sequence[_Guess]) -> list[str]:

@@ -50,6 +50,8 @@ def is_imported(table, directory, **given_options):
 @example(2152226710)  # ¥ in cp850
 @example(1706)  # one Greek word, with the line endings of a Mac
 @example(8046)  # French words that are valid Big5
+@example(26174)  # German words and µ in cp850, which are valid Arabic
+@example(26514)  # € in ISO 8859-7, which is otherwise valid as Windows' Greek
 @example(977)  # semicolons, a comma in every line, and a field of two lines
 @example(2510)  # tabs, a comma in every line, and an unclosed quote
 def test_only_known_ambiguities_are_misread(tmp_path_factory, rng_seed):
